@@ -31,10 +31,11 @@ def advice_for(application: Application, encrypted: Iterable[str]) -> Iterator[t
 def _instruction(edit: Edit) -> str:
     if edit.value is Tag.RESET:
         return f"Remove {'.'.join(edit.path)}."
-    if edit.path[0] == "x-stackd":
-        return f"Set `{'.'.join(edit.path)}: {inline(edit.value)}`."
-    _, owner, first, *rest = edit.path
+    is_for_stack = edit.path[0] == "x-stackd"
+    first, *rest = edit.path if is_for_stack else edit.path[2:]
     value = edit.value
     for key in reversed(rest):
         value = {key: value}
-    return f"Give {owner} `{first}: {inline(value)}`."
+    if is_for_stack:
+        return f"Set `{first}: {inline(value)}`."
+    return f"Give {edit.path[1]} `{first}: {inline(value)}`."

@@ -127,6 +127,19 @@ class Service:
         return not _PROXIES.isdisjoint(words(self.image.base.partition(":")[0]))
 
 
+@dataclass(frozen=True, slots=True)
+class FirstLaunch:
+    """The facts beyond the repository that a launch has when it decides for the first time."""
+
+    seed: bytes = field(repr=False)
+    """The random bytes from which new passwords are made."""
+    volumes: frozenset[str] = frozenset()
+    """The volumes that the server already has."""
+    targets: Mapping[str, str] = field(default_factory=dict)
+    """The locations of the cluster's backup targets, by name."""
+    has_one_node: bool = True
+
+
 @dataclass(slots=True)
 class Application:
     """One stack of a repository. With `is_deployed`, its volumes already hold production's data."""
@@ -142,6 +155,7 @@ class Application:
     """The committed texts whose passwords production must not use, by path."""
     omitted: tuple[Service, ...] = ()
     """The services that an answer has taken out of `services`."""
+    first_launch: FirstLaunch | None = None
 
     @property
     def builds(self) -> list[Build]:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Sequence
+from typing import Any
 
 from stackd.gitops.onboarding.plain_variables import structural_variables
-from stackd.launch.application import Application
+from stackd.launch.application import Application, Service
 from stackd.launch.implicit_env_files import LAYERS, read_implicitly
 from stackd.launch.repository import Repository, joined
 from stackd.launch.secret_files import secret_files, secret_variables
@@ -24,6 +25,7 @@ PRODUCTION = "production"
 PROFILES = "COMPOSE_PROFILES"
 UNSET = ("spec.variable.unset", "spec.variable.required")
 
+_KEYS_FOR_PROGRAMS = ("environment", "command", "entrypoint", "healthcheck")
 _EXPANDED_LINE = re.compile(r"^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*[=:][ \t]*([^'\s].*)", re.MULTILINE)
 _BARE_VALUE = re.compile(r"[\w./:@%+,=-]*")
 _REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)")
@@ -78,6 +80,38 @@ def referenced_names(application: Application) -> set[str]:
         names.update(name for name, value in passed.items() if value is None)
     names.update(secret_variables(application))
     return names - {"", "PWD", "COMPOSE_PROJECT_NAME", "STACKD_ENVIRONMENT"}
+
+
+def names_given_to(application: Application, service: Service) -> set[str]:
+    """Return the variables of `.env` that the Compose files put into a service's container."""
+    document = service.document
+    names = set()
+    for prefix, node in application.loaded.sources.layers():
+        written: Any = plain(node, as_written=True)
+        if not prefix:
+            written = ((written or {}).get("services") or {}).get(service.name)
+        if prefix in ("", document.path) and isinstance(written, dict):
+            names.update(_REFERENCE.findall(repr([written.get(key) for key in _KEYS_FOR_PROGRAMS])))
+    if VARIABLES_FILE in listed_files(application, service):
+        names.update(application.loaded.environment.own)
+    secrets = application.loaded.document.secrets
+    names.update(secrets[used.value.source].environment for used in document.secrets if used.value.source in secrets)
+    for secret in secret_files(application):
+        if any(used.value.source == secret.key for used in document.secrets):
+            names.add(secret.variable)
+    return names.union(document.environment) - {""}
+
+
+def listed_files(application: Application, service: Service) -> list[str]:
+    """Return a service's `env_file` entries as the Compose file names them, and not as production's versions."""
+    originals = {joined(own): path for path, own in application.loaded.env_overrides.items()}
+    return [originals.get(joined(entry.path), joined(entry.path)) for entry in service.document.env_file]
+
+
+def files_read_by(application: Application, service: Service) -> list[str]:
+    """Return the env files from which a service gets production's values. The later ones take precedence."""
+    implicit = [path for path in read_implicitly(application, service) if path in application.loaded.env_overrides]
+    return [*implicit, *listed_files(application, service)]
 
 
 def unset_names(application: Application) -> set[str]:

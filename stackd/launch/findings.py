@@ -69,6 +69,12 @@ class Finding:
     """The proposal may break or expose the site. So it isn't folded, and Enter doesn't answer the question."""
     variables: dict[tuple[str, str], str | None] = field(default_factory=dict, repr=False)
     """The values that its answer writes into production's env files, by file and name, in their syntax. None removes one."""
+    unanswered: str = ""
+    """The value that applies while an optional question has no answer, if that isn't its proposal."""
+    replaced: set[str] = field(default_factory=set)
+    """The variables that its answer gives a new password."""
+    added: dict[str, set[str]] = field(default_factory=dict)
+    """The variables that its answer adds to `.env`, each with the services that it is meant for."""
 
     @property
     def blocks(self) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from stackd.launch import sharing, variants
+from stackd.launch import sharing, variants, written_files
 from stackd.launch.application import Application, Service
 from stackd.launch.files import MIGRATE, no_job_comment, overlay_path
 from stackd.launch.findings import NO, NONE, YES, Edit, Findings, bad_answer
@@ -14,6 +14,7 @@ from stackd.spec.compose.depends_on import awaited_to_complete
 from stackd.spec.deploy import JOB_MODES, mode_of
 
 _MIGRATES = re.compile(r"(?<!make)migrat|upgrade head|db[: ](prepare|push|upgrade)|flyway|liquibase")
+_MIGRATIONS_FOLDER = re.compile(r"(.*?/)?(migrations?|migrate)(?=/)", re.IGNORECASE)
 _RUNS_ARGUMENTS = re.compile(r"\$\{?[@*]|\b(tini|dumb-init)( --)?$")
 _RETRIES = 4
 """With their delays, enough for the first start of a database. A new health check would restart a deployed one."""
@@ -66,6 +67,15 @@ def _migrating_script(application: Application, users: list[Service]) -> str:
     return ""
 
 
+def _migrations_folder(application: Application, service: Service) -> str:
+    """Return the outermost committed folder of a built program that is named for migrations, or ""."""
+    if service.build is None:
+        return ""
+    paths = written_files.without_tests(application, service.build.context)
+    folders = {found[0] for path in paths if (found := _MIGRATIONS_FOLDER.match(path))}
+    return min(folders, key=lambda folder: (folder.count("/"), folder), default="")
+
+
 def _seems_to_migrate(text: str) -> bool:
     return bool(_MIGRATES.search(re.sub("#.*", "", text)))
 
@@ -84,7 +94,13 @@ def _ask_for_command(application: Application, users: list[Service], findings: F
     script = _migrating_script(application, users)
     if script:
         text += f" if {script}, which seems to migrate, does so in production"
+    folder = "" if script else _migrations_folder(application, service)
+    if folder:
+        text = f"git has {folder}, and nothing seems to run it. {text}"
     question = findings.ask(key, text, NONE, is_required=False)
+    if folder and question.answer == NONE:
+        text = f"no release runs the migrations in {folder}; unless {service.name} does so itself, its tables will be missing"
+        findings.note(f"{service.name}.unmigrated", text)
     if question.answer is None:
         text = f"this and later releases run no migration without a job; `--answer {key}=COMMAND` adds one"
         if script:

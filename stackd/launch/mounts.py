@@ -113,6 +113,8 @@ def _settle_volumes(application: Application, findings: Findings) -> None:
     volumes = [(service, mount) for service, mount in uses if mount.type == MountType.VOLUME]
     hiding = [(service, mount) for service, mount in volumes if _hides_build(application, service, mount)]
     others = [use for use in volumes if use not in hiding]
+    for service, mount in others:
+        _note_stale_files(application, service, mount, findings)
     for service, mount in hiding:
         readers = ", ".join(other.name for other, theirs in others if mount.source and theirs.source == mount.source)
         if not readers:
@@ -124,6 +126,20 @@ def _settle_volumes(application: Application, findings: Findings) -> None:
             f"the Dockerfile of {readers} too and remove it, or let {service.name} refill it at each start."
         )
         findings.obstruct(f"{service.name}.stale:{mount.target}", text)
+
+
+def _note_stale_files(application: Application, service: Service, mount: MountDocument, findings: Findings) -> None:
+    """Point out a volume over committed assets. It stays, because the program may write there too."""
+    target = joined(mount.target)
+    name = posixpath.basename(target)
+    folder = _folder_behind(application, service, mount)
+    if name not in _ASSETS or not folder or not application.repository.has_content(folder):
+        return
+    start = application.start_script(service)
+    if _image_has(application, service, folder, target) and name not in start and not _BUILDS_ASSETS.search(start):
+        remedy = f"to change that, let {service.name} copy them there at each start, or remove the volume"
+        text = f"later commits to {folder} won't reach the volume at {target}, which is filled only once; {remedy}"
+        findings.note(f"{service.name}.frozen:{target}", text)
 
 
 def _settle_bind(application: Application, service: Service, mount: MountDocument, source: str, findings: Findings) -> None:

@@ -24,7 +24,7 @@ _DEVELOPMENT_TOPICS = frozenset({"command", "dockerfile"})
 def new_needs(
     earlier: Repository, later: Repository, environment: str, *, names_closed_ports: bool = False
 ) -> list[tuple[StackFile, str]]:
-    """Return one message for each stack that both commits launch, if it has new points. A cluster names closed ports itself."""
+    """Return a message for each stack that both commits launch, if it needs a decision. A cluster names closed ports itself."""
     known = launched_files(earlier, environment)
     needs = []
     for name, file in launched_files(later, environment).items():
@@ -42,7 +42,7 @@ def new_needs(
         if len(points) > _MAX_POINTS:
             shown.append(f"and {len(points) - _MAX_POINTS} more")
         if shown:
-            needs.append((file, f"{name} has new points to settle for a server: {'; '.join(shown)}"))
+            needs.append((file, f"{name} has changes that need a decision for the server: {'; '.join(shown)}"))
     return needs
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from stackd.base.errors import Refused, SpecErrors
@@ -13,10 +13,13 @@ from stackd.gitops.onboarding.proposed_settings import VariablesIn, propose_sett
 from stackd.gitops.reader import StackReader
 from stackd.gitops.settings.file import SETTINGS_FILE, load_settings
 from stackd.launch import env_files
-from stackd.launch.application import Application, load_application, words
+from stackd.launch.application import Application, FirstLaunch, load_application, words
+from stackd.launch.findings import Findings
+from stackd.launch.passwords import TO_GENERATE, offer_passwords, replaced_names
 from stackd.launch.repository import Repository, joined
 from stackd.spec.env.dotenv import VARIABLES_FILE
 from stackd.spec.env.encrypted import is_encrypted
+from stackd.spec.env.passwords import is_password_name
 from stackd.spec.yaml.decoding import decoded
 
 _FOR_ALL_STACKS = "; to deploy a repository of several stacks, run `stackd cluster init --server USER@HOST --git URL`"
@@ -97,6 +100,27 @@ def with_values(repository: Repository, file: StackFile, environment: str, value
         examples += env_files.examples_of(repository, posixpath.join(file.folder, path))
     texts = {path: repository.text(path) for path in examples}
     return replace(application, repository=future, own_files=tuple(own), examples=texts)
+
+
+def for_first_launch(
+    repository: Repository, file: StackFile, environment: str, values: Mapping[str, bytes | None], first: FirstLaunch
+) -> Application:
+    """Load an application as `with_values` does. A required password may still be empty, if it can be generated."""
+
+    def load(names: Iterable[str]) -> Application:
+        filled = dict(values)
+        for name in names:
+            filled[VARIABLES_FILE] = env_files.with_value((filled[VARIABLES_FILE] or b"").decode(), name, TO_GENERATE).encode()
+        return replace(with_values(repository, file, environment, filled), first_launch=first)
+
+    application = load(())
+    required = {problem.subject for problem in application.loaded.problems.errors() if problem.code in env_files.UNSET}
+    required = set(filter(is_password_name, required))
+    if not (required and values.get(VARIABLES_FILE)):
+        return application
+    findings = Findings({})
+    offer_passwords(load(required), findings)
+    return load(required & replaced_names(findings))
 
 
 def _with_own_references(repository: Repository, file: StackFile, values: Mapping[str, bytes | None]) -> Repository:

@@ -48,7 +48,8 @@ def readable_in(path: str, data: bytes) -> list[Readable]:
 def copied_values(path: str, findings: Iterable[Finding], env_texts: Iterable[str]) -> Iterator[Readable]:
     """Yield the values that the findings write into the overlay `path`, and those from which `env_texts` make them."""
     copied = {}
-    for edit in (edit for finding in findings for edit in finding.edits):
+    # A text with a generated password is a committed one, with a reference in place of the old password.
+    for edit in (edit for finding in findings if not finding.replaced for edit in finding.edits):
         if edit.path[2:-1] in (("environment",), ("build", "args")):
             copied[edit.path[-1]] = str(edit.value)
             yield Readable(path, edit.path[-1], str(edit.value))

@@ -8,7 +8,7 @@ from stackd.base.errors import StackdError
 from stackd.base.numbers import whole_number
 from stackd.launch import sites
 from stackd.launch.application import Application, Service
-from stackd.launch.findings import NONE, Edit, Finding, Findings, bad_answer, service_edit
+from stackd.launch.findings import NONE, Edit, Finding, Findings, Tag, bad_answer, service_edit
 from stackd.launch.lifecycle import is_meant_to_finish
 from stackd.launch.proxies import configuration_of
 from stackd.spec.document import ServiceDocument
@@ -47,7 +47,8 @@ def choose_routes(application: Application, findings: Findings) -> None:
     stranded += [name for name, service in application.services.items() if _has_labels_for_laptop(service.document)]
     names += stranded
     names += [name for name in application.services if findings.is_answered(f"{name}.host")]
-    for name in dict.fromkeys(names):
+    front = _laptop_front(application, findings)
+    for name in dict.fromkeys((*front, *names)):
         service = application.services[name]
         if service is site or (service.routed_ports and name not in stranded):
             continue
@@ -56,7 +57,44 @@ def choose_routes(application: Application, findings: Findings) -> None:
             cause = f"The laptop's proxy led to {name}, whose host name may have a path, as in shop.example.org/media. "
         elif application.routed and (local := [port.value.published for port in service.laptop_ports if port.value.published]):
             cause = f"If your pages call {name} as localhost:{local[0]}, they need its host name instead. "
-        _ask_for_route(service, findings, is_required=False, cause=cause)
+        proposal = _path_below_front(service, front, findings)
+        question = _ask_for_route(
+            service, findings, is_required=name in front or bool(proposal), cause=cause, proposal=proposal
+        )
+        if question.answer == NONE and _has_labels_for_laptop(service.document):
+            _drop_label_routes(service, question)
+
+
+def _laptop_front(application: Application, findings: Findings) -> list[str]:
+    """Name the service that has the laptop's front page, if no service has, or has been given, another host name."""
+    routed = application.routed
+    if not all(_has_labels_for_laptop(service.document) for service in routed):
+        return []
+    for service in routed:
+        if any(route.host == "localhost" and not route.path.strip("/") for route in routes_of(service.document)):
+            is_settled = any(findings.is_answered(f"{other.name}.host") for other in routed if other is not service)
+            return [] if is_settled and not findings.is_answered(f"{service.name}.host") else [service.name]
+    return []
+
+
+def _path_below_front(service: Service, front: list[str], findings: Findings) -> str:
+    """Return the public address of a service that has a path of the laptop's site, such as `localhost/api`, or ""."""
+    keys = [f"{name}.host" for name in front]
+    site = next((finding.answer for finding in findings.items if finding.key in keys), None)
+    paths = [route.path for route in routes_of(service.document) if route.host == "localhost" and route.path.strip("/")]
+    if not (site and paths) or site == NONE:
+        return ""
+    return ",".join(site.partition(",")[0].strip().partition("/")[0] + path for path in paths)
+
+
+def _drop_label_routes(service: Service, question: Finding) -> None:
+    """Take a service off the proxy, which would give it to anybody who sends the laptop's host name."""
+    for key, labels in (("labels", service.document.labels), ("deploy.labels", service.document.deploy.labels)):
+        for label in labels:
+            if label.startswith(("traefik.", "caddy")):
+                path = ("services", service.name, *key.split("."), label)
+                question.edits.append(Edit(path, Tag.RESET, "it has no host name here"))
+    service.routed_ports = set()
 
 
 def _has_labels_for_laptop(service: ServiceDocument) -> bool:
@@ -97,14 +135,14 @@ def _assume_route(service: Service, question: Finding) -> None:
         question.advice = f"to serve {service.name} over HTTPS, as the other findings assume, give it {route}"
 
 
-def _ask_for_route(service: Service, findings: Findings, *, is_required: bool, cause: str = "") -> None:
+def _ask_for_route(service: Service, findings: Findings, *, is_required: bool, cause: str = "", proposal: str = "") -> Finding:
     name = service.name
     text = f"{cause}Host name for {name}, such as shop.example.org, or {NONE}"
-    question = findings.ask(f"{name}.host", text, "" if is_required else NONE, is_required=is_required)
+    question = findings.ask(f"{name}.host", text, proposal if is_required else NONE, is_required=is_required)
     if question.blocks:
         _assume_route(service, question)
     if question.answer is None or question.answer == NONE:
-        return
+        return question
     addresses = [address.strip() for address in question.answer.split(",")]
     try:
         for address in addresses:
@@ -121,12 +159,13 @@ def _ask_for_route(service: Service, findings: Findings, *, is_required: bool, c
         choice = findings.ask(f"{name}.port", f"Port on which {name} serves HTTP")
     if choice.answer is None:
         _assume_route(service, choice)
-        return
+        return question
     port = whole_number(choice.answer, 1, LARGEST_PORT)
     if not port:
         raise bad_answer(choice, "give the number of a port in the container")
     service.routed_ports.add(port)
     question.edits.append(service_edit(name, "x-stackd.route", [f"{host}:{port}" for host in addresses], "served over HTTPS"))
+    return question
 
 
 def link_tiers(application: Application, findings: Findings) -> None:
@@ -154,6 +193,12 @@ def serving_services(application: Application) -> list[Service]:
         if service.name in behind or _upstream_port(application, service)
     ]
     return application.routed + inner
+
+
+def ready_made_upstreams(application: Application) -> list[Service]:
+    """Return the services without a build to which one of the application's proxies sends requests."""
+    services = (service for service in application.services.values() if not (service.build or service.routed_ports))
+    return [service for service in services if not service.is_store and _upstream_port(application, service)]
 
 
 def choose_ready_path(application: Application, service: Service, findings: Findings) -> None:

@@ -23,7 +23,7 @@ _PROPOSALS = {
     "ready": (_ANY, "releases"),
     "restart": (YES, "restarts"),
     "secret": (YES, "variables"),
-    "share": (_ANY, "mounts"),  # a volume that stays protected has a note
+    "share": (YES, "mounts"),
     "single": (NO, "releases"),
     "unmount": (YES, "mounts"),  # what it has to keep is a question
 }

@@ -51,11 +51,10 @@ def settle_secrets(application: Application, findings: Findings) -> None:
     for secret in secret_files(application):
         key = f"secret:{secret.key}"
         value = values.get(secret.variable, "")
+        if any(secret.variable in finding.replaced for finding in findings.items):
+            continue
         if value and value.strip() != (secret.committed or "").strip():
-            edits = (
-                Edit(("secrets", secret.key, "file"), Tag.RESET, "that is the laptop's"),
-                Edit(("secrets", secret.key, "environment"), secret.variable, "from the encrypted variables"),
-            )
+            edits = variable_edits(secret)
             findings.propose(key, f"take the secret {secret.key} from {secret.variable}, and not from {secret.path}", *edits)
         elif secret.committed is None:
             text = (
@@ -68,6 +67,14 @@ def settle_secrets(application: Application, findings: Findings) -> None:
             if application.is_deployed:
                 remedy = "change it, and encrypt the file with `stackd secret encrypt`"
             findings.note(f"passwords:{secret.path}", f"the secret {secret.key} is committed in {secret.path}; {remedy}")
+
+
+def variable_edits(secret: SecretFile) -> list[Edit]:
+    """Return the edits that take a secret from its variable."""
+    return [
+        Edit(("secrets", secret.key, "file"), Tag.RESET, "that is the laptop's"),
+        Edit(("secrets", secret.key, "environment"), secret.variable, "from the encrypted variables"),
+    ]
 
 
 def _active_secrets(application: Application) -> Mapping[str, FileObjectDocument]:

@@ -15,6 +15,7 @@ from stackd.launch.build_variables import FOR_BROWSERS, supply_build
 from stackd.launch.findings import Findings, service_edit
 from stackd.launch.implicit_env_files import committed_files, read_implicitly
 from stackd.launch.overlay import OVERLAY
+from stackd.launch.passwords import appears_as_value, replaced_names
 from stackd.launch.programs import DEVELOPMENT_MODE
 from stackd.launch.repository import joined
 from stackd.launch.secret_files import secret_files
@@ -80,15 +81,15 @@ def review_values(application: Application, findings: Findings) -> None:
     """Point out the values that the user can still correct: passwords that are in git, and settings for a laptop."""
     values = _values(application)
     passwords = [(name, word) for name, value in values if not PLACEHOLDER.search(value) for word in passwords_in(name, value)]
-    named = {name for name, _, _ in _literal_passwords(application)}
+    named = {name for name, _, _ in _literal_passwords(application)} | replaced_names(findings)
     for path, text in application.examples.items():
-        if names := sorted({name for name, password in passwords if _has_value(text, password)} - named):
+        if names := sorted({name for name, password in passwords if appears_as_value(text, password)} - named):
             named.update(names)
             advice = "choose others for production, and keep them in its encrypted variables"
             findings.note(f"passwords:{path}", f"{', '.join(names)}: the same passwords are committed in {path}; {advice}")
     for service in application.services.values():
         values.update(service.variables.items())
-    replaced = {name for finding in findings.items for _, name in finding.variables}
+    replaced = {name for finding in findings.items for _, name in finding.variables} - replaced_names(findings)
     if names := sorted({name for name, value in values if _FOR_DEVELOPMENT.match(f"{name}={value}")} - replaced):
         remedy = f"set others in production's variables, or under the service's `environment` in {OVERLAY}"
         findings.note("development", f"{', '.join(names)}: these values look as if they were meant for development; {remedy}")
@@ -97,13 +98,17 @@ def review_values(application: Application, findings: Findings) -> None:
 def review_files(application: Application, findings: Findings) -> None:
     """Point out the typed values that have no effect, and the passwords that are empty or written in a committed file."""
     typed = _typed_values(application)
-    hiding = list(_hiding_literals(application, typed))
+    generated = replaced_names(findings)
+    hiding = [literal for literal in _hiding_literals(application, typed) if literal.name not in generated]
     _note_literals("hidden", "production's values have no effect, because the Compose file sets others", hiding, findings)
-    committed = [literal for literal in _literal_passwords(application) if literal not in hiding]
+    committed = [
+        literal for literal in _literal_passwords(application) if literal not in hiding and literal.name not in generated
+    ]
     _note_literals("literal", "these passwords are committed, so production needs its own variables", committed, findings)
     _review_committed_files(application, findings)
     unfilled = {secret.variable for secret in secret_files(application)}  # these have their own findings
-    if names := sorted({name for name, value in _values(application) if not value and is_password_name(name)} - unfilled):
+    empty = {name for name, value in _values(application) if not value and is_password_name(name)}
+    if names := sorted(empty - unfilled - generated):
         findings.note("empty", f"{', '.join(names)}: these passwords or keys are empty")
     services = application.services.values()
     used = env_files.referenced_names(application).union(unfilled, *(service.document.environment for service in services))
@@ -186,7 +191,3 @@ def _review_committed_files(application: Application, findings: Findings) -> Non
     for path, names in exposed.items():
         advice = "take that file out of git, and launch asks for production's values"
         findings.note(f"passwords:{path}", f"{', '.join(sorted(names))}: these passwords are committed in {path}; {advice}")
-
-
-def _has_value(text: str, value: str) -> bool:
-    return bool(re.search(rf"""[=:-] ?["']?{re.escape(value)}(?![^\s"'}}@,\]])""", text))

@@ -20,7 +20,8 @@ _QUOTED_SQLITE_FILE = re.compile(
 _MODULE = re.compile(r"\w+(\.\w+){3,}")
 _CODE = re.compile(r"\.(py|rb|php|[cm]?[jt]sx?|go|rs|java|jar|cs|exs?|html|vue|prisma)$")
 _SETTINGS = re.compile(r"(^|/)(settings|config|base|production|database|db|app|main|server|index|schema)\.\w+$")
-_SERVERS = frozenset({"mariadb", "mongo", "mssql", "mysql", "pgvector", "postgis", "postgres", "postgresql"})
+DATABASE_SERVERS = frozenset({"mariadb", "mongo", "mssql", "mysql", "pgvector", "postgis", "postgres", "postgresql"})
+_CONFIGURATION = re.compile(r"\.(cfg|cnf|conf|ini|properties|sh|sql|toml)$|(^|/)(config|settings|resources)/[^/]+$|appsettings")
 _MAX_FILES = 200
 
 
@@ -34,7 +35,7 @@ def has_code(application: Application, folder: str) -> bool:
 
 
 def has_database_server(application: Application) -> bool:
-    return any(words(service.image.base) & _SERVERS for service in application.services.values())
+    return any(words(service.image.base) & DATABASE_SERVERS for service in application.services.values())
 
 
 def likely_written(application: Application, service: Service, source: str, target: str) -> list[str]:
@@ -87,7 +88,7 @@ def configured_sqlite_files(application: Application, source: str, target: str) 
     found = set()
     has_server = has_database_server(application)
     for text in settings_in(application, source):
-        if "sqlite" not in text.lower() or (has_server and words(text) & _SERVERS):
+        if "sqlite" not in text.lower() or (has_server and words(text) & DATABASE_SERVERS):
             continue
         for line in text.splitlines():
             if not (has_server and re.search("env|default|config", line, re.IGNORECASE)):
@@ -99,6 +100,18 @@ def settings_in(application: Application, folder: str) -> list[str]:
     """Return the text of the files in which programs usually have their settings, without comments."""
     paths = list(filter(_SETTINGS.search, without_tests(application, folder)))[:_MAX_FILES]
     return [re.sub(r"(?m)^[ \t]*(#|//).*", "", application.repository.text(path)) for path in paths]
+
+
+def settings_files(application: Application) -> list[str]:
+    """Return the committed settings and scripts that reach any service, through its build or a mount."""
+    folders = {build.context for build in application.builds}
+    for service in application.services.values():
+        folders.update(source for mount in service.mounts if (source := application.source_of(mount)) is not None)
+    paths = set(filter(application.repository.has_file, folders))
+    for folder in folders:
+        files = (path for path in without_tests(application, folder) if not path.startswith("."))
+        paths.update(path for path in files if _SETTINGS.search(path) or _CONFIGURATION.search(path))
+    return sorted(paths, key=lambda path: (path.count("/"), path))[:_MAX_FILES]
 
 
 def without_tests(application: Application, folder: str) -> list[str]:

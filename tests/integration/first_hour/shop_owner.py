@@ -117,6 +117,7 @@ class ShopOwner:
             ("Host name for web", "shop.test\n"),
             ("[none]", "\n"),
             ("before each release", "\n"),
+            ("Back up the data", "none\n"),  # the tutorial adds a target elsewhere
             ("Press Enter to accept", "\n"),
             ("Go on?", "\n"),
             ("Serve a webhook", "\n"),

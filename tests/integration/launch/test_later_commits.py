@@ -44,10 +44,10 @@ def test_dockerfile_is_launched_and_later_services_are_named_once_and_settled(tm
             for point in ("start cache again", "without the mount .:/app", "`- cache:6379`"):
                 assert output.count(point) == 1, output
         assert "start cache again" in said("stackd status")
-        assert "new points" not in said(f"printf two >www/index.html && {push}")
+        assert "need a decision" not in said(f"printf two >www/index.html && {push}")
 
         assert "worker.written:/app" in laptop.run(f"{launch} --answer worker.keep:/app=reports", code=3)
-        assert "new points" not in said(f"{launch} --answer worker.keep:/app=none")
+        assert "need a decision" not in said(f"{launch} --answer worker.keep:/app=none")
         said(f"printf three >www/index.html && {push}")
         assert laptop.run("stackd exec shop_worker cat www/index.html") == "three"
         assert laptop.run(laptop.curl("shop.test", "uploads/a")) == "picture"

@@ -83,6 +83,22 @@ def test_launched_application_survives_pushes_a_new_password_and_a_reboot(tmp_pa
         node.eventually(lambda: laptop.run(laptop.curl("shop.test", "uploads/a"), None) == "picture", "the upload is served")
 
 
+@pytest.mark.needs("restic")
+def test_first_launch_generates_the_password_and_makes_a_backup(tmp_path):
+    compose = COMPOSE.replace("{DB_HOST: db}", "{DB_HOST: db, URL: 'postgres://shop:laptop@db/shop'}")
+    compose = compose.replace("image: store:1", "image: store:1\n    environment: {POSTGRES_PASSWORD: laptop}")
+    with laptop_with_servers(tmp_path, 1) as laptop:
+        create_shop(laptop, files=FILES | {"compose.yaml": compose})
+        said = laptop.run(f"{laptop.launch_command()} {ANSWERS} --domain shop.test --answer backup={tmp_path}/backups")
+        assert "shop_db: snapshot" in said
+        assert "Not backed up" not in said
+        password = laptop.run("stackd exec shop_db sh -c 'printf %s $POSTGRES_PASSWORD'")
+        assert len(password) > 24
+        assert laptop.run("stackd exec shop_web sh -c 'printf %s $URL'") == f"postgres://shop:{password}@db/shop"
+        assert password not in said + laptop.run("git log --patch")
+        assert password in laptop.run("EDITOR=cat stackd secret edit .env.production.enc")
+
+
 def test_prompts_on_a_terminal_an_interruption_and_a_second_application(tmp_path):
     with laptop_with_servers(tmp_path, 1) as laptop:
         create_shop(laptop)
@@ -94,6 +110,7 @@ def test_prompts_on_a_terminal_an_interruption_and_a_second_application(tmp_path
             ("Host name for web", "shop.test\n"),
             ("[/app/www/uploads]", "\n"),
             ("before each release", "\n"),
+            ("Back up the data", "none\n"),
             ("Press Enter to accept", "\n"),
             ("Go on?", "y\n"),
             ("==> push", "\x03"),

@@ -11,7 +11,7 @@ from stackd.gitops.trees.mount_packing import MountPacker
 from stackd.launch import files
 from stackd.launch.analysis import analyze
 from stackd.launch.application import load_application
-from stackd.launch.production import with_values
+from stackd.launch.production import for_first_launch, with_values
 from stackd.launch.repository import Repository
 from stackd.spec.named_environment import NamedEnvironment
 
@@ -30,12 +30,14 @@ class NoBlobs:
 
 
 class Launch:
-    def __init__(self, services, more=None, answers=None, values=None, untracked=(), is_deployed=False):
+    def __init__(self, services, more=None, answers=None, values=None, untracked=(), is_deployed=False, first=None):
         compose = json.dumps({"services": services, "volumes": {"files": {}}, "networks": NETWORKS}, indent=1)
         texts = {"compose.yaml": compose, "Dockerfile": DOCKERFILE, "app.py": "pass"} | (more or {})
         repository = Repository(GitTree({}, NoBlobs(), packing=MountPacker(DigestOnlyStore())), untracked)
         self.values = {".env": values.encode()} if values else {}
         self.application = with_values(repository.with_files(encoded(texts)), FILE, "production", self.values)
+        if first:
+            self.application = for_first_launch(repository.with_files(encoded(texts)), FILE, "production", self.values, first)
         self.application.is_deployed = is_deployed
         self.findings = {item.key: item for item in analyze(self.application, {"web.host": "shop.test"} | (answers or {}))}
         self.blocking = [key for key, finding in self.findings.items() if finding.blocks]

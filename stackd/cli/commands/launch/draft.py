@@ -13,6 +13,7 @@ import click
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import Refused, SpecErrors, StackdError
 from stackd.cli.checkout import dotenv_variables, path_in_repository
+from stackd.cli.commands.launch.first_launch import describe_first_launch
 from stackd.cli.commands.launch.new_points import outgrown_baseline, settle_new_points
 from stackd.cli.commands.launch.session import Session
 from stackd.cli.commands.launch.values import collect_new_values, collect_values, edit_again, encrypt_variables
@@ -26,6 +27,7 @@ from stackd.launch.application import Application, load_application
 from stackd.launch.findings import NONE, Finding, Findings
 from stackd.launch.first_compose import COMPOSE_FILE, HEADER, OUTLINE, compose_text, lone_dockerfiles, review_dockerfile
 from stackd.launch.later_commits import Baseline
+from stackd.launch.passwords import PASSWORDS, offer_passwords
 from stackd.launch.readable_values import BUILD_SECRETS, copied_values, readable_in, review_readable
 from stackd.launch.repository import Repository, joined
 from stackd.launch.variables import review_values
@@ -55,6 +57,8 @@ class Draft:
     secrets: dict[str, bytes] = field(default_factory=dict, repr=False)
     readable: dict[str, list[str]] = field(default_factory=dict)
     sealed: dict[str, bytes] = field(default_factory=dict, repr=False)
+    generated: dict[str, list[str]] = field(default_factory=dict)
+    """The variables that have got a generated password, by encrypted file."""
     is_new: bool = False
     """The decisions were made in this run."""
     is_finished: bool = False
@@ -219,17 +223,28 @@ def _decide(session: Session, draft: Draft, outline: Application) -> None:
         message = f"cannot replace the variables of {outline.file.name}: it is deployed, so its values stay"
         raise Refused("launch.conflict", message, hint="omit --env-file and --profile, and use `stackd secret edit`")
     values = {} if session.is_deployed else collect_values(session, outline)
-    application = production.with_values(draft.repository, outline.file, session.environment, values)
+    first = describe_first_launch(session)
+    application = production.for_first_launch(draft.repository, outline.file, session.environment, values, first)
     while any(values.values()) and _wants_to_correct(session, application):
         values = edit_again(session, outline, values)
-        application = production.with_values(draft.repository, outline.file, session.environment, values)
+        application = production.for_first_launch(draft.repository, outline.file, session.environment, values, first)
     application.is_deployed = session.is_deployed
     if errors := application.loaded.problems.errors():
         raise SpecErrors(errors)
     findings = session.interview.settle(partial(analyze, application))
     draft.files[files.overlay_path(outline.file)] = files.overlay_text(findings, values).encode()
     draft.is_new = True
+    draft.generated = _generated_names(session, outline.file, findings)
     _add_secrets(session, draft, outline, findings, values)
+
+
+def _generated_names(session: Session, file: StackFile, findings: Sequence[Finding]) -> dict[str, list[str]]:
+    names: dict[str, list[str]] = {}
+    for finding in findings:
+        if finding.key == PASSWORDS:
+            for path, name in finding.variables:
+                names.setdefault(_encrypted_path(session, file, path), []).append(name)
+    return names
 
 
 def _decide_new(session: Session, draft: Draft, baseline: Baseline) -> None:
@@ -283,10 +298,12 @@ def _wants_to_correct(session: Session, application: Application) -> bool:
     if not session.interview.is_attended:
         return False
     findings = Findings({})
+    offer_passwords(application, findings)  # what will be generated needs no editing
+    offered = len(findings.items)
     review_values(application, findings)
     errors = [f"error: {name} is not set" for name in sorted(env_files.unset_names(application))]
     errors += [f"error: {error.position}: {error.message}" for error in application.loaded.problems.errors()]
-    lines = errors + [f"note: {finding.text}" for finding in findings.items]
+    lines = errors + [f"note: {finding.text}" for finding in findings.items[offered:]]
     if not lines:
         return False
     click.echo(wrap("\n".join(lines)))

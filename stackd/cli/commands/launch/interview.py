@@ -132,7 +132,7 @@ class Interview:
         if findings:
             click.echo()
         for number, finding in enumerate(shown, 1):
-            answer = finding.answer or finding.proposal
+            answer = finding.answer or finding.unanswered or finding.proposal
             if finding.blocks:
                 answer = "STOP" if finding.kind is Kind.OBSTACLE else "?"
             click.echo(wrap(f"{number:3}. [{answer}] {finding.text} ({finding.key})"))

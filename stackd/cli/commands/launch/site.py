@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import ssl
+import time
 
 import click
 
@@ -27,6 +28,9 @@ from stackd.util.http import tls_context
 
 _WAIT_SECONDS = 120
 """Long enough for a first certificate."""
+
+_QUIET_SECONDS = 10
+"""Most first certificates arrive sooner, and that wait needs no explanation."""
 
 
 def request_sites(session: Session, release: Release) -> tuple[list[str], list[SiteWarning]]:
@@ -76,6 +80,8 @@ def _url_of(session: Session, route: Route) -> str:
 
 def _await_answer(session: Session, release: Release, service: str, url: str, tls: ssl.SSLContext) -> tuple[SiteClient, int]:
     failures: dict[SiteClient, Exception] = {}
+    explained: set[SiteClient] = set()
+    quiet_until = time.monotonic() + _QUIET_SECONDS
 
     def try_nodes() -> tuple[SiteClient, int] | None:
         for address in session.target.web_addresses():
@@ -84,6 +90,9 @@ def _await_answer(session: Session, release: Release, service: str, url: str, tl
                 return client, client.status_of(url)
             except REQUEST_ERRORS as error:
                 failures[client] = error
+                if isinstance(error, ssl.SSLError) and client not in explained and time.monotonic() >= quiet_until:
+                    explained.add(client)
+                    click.echo(wrap(f"Waiting for a certificate that this computer trusts ({client.address}: {error})"))
         return None
 
     session.invocation.show_progress(f"Requesting {url}")
@@ -91,6 +100,11 @@ def _await_answer(session: Session, release: Release, service: str, url: str, tl
         return answer
     causes = "; ".join(f"{client.address}: {cause}" for client, cause in failures.items())
     hint = f"see `stackd status` and `stackd logs {release.name}`, and check that a firewall lets ports 80 and 443 through"
+    if any(isinstance(cause, ssl.SSLError) for cause in failures.values()):
+        hint = (
+            "the server answers, but has no certificate that this computer trusts: `stackd status` says why none was issued; "
+            "for a private CA, run `stackd launch` again with its certificate in SSL_CERT_FILE"
+        )
     if reached := next((client for client, cause in failures.items() if isinstance(cause, ErrorPage)), None):
         pages, _ = reached.look_at(url)
         print_site_warnings(find_signs(release.application, service, pages))

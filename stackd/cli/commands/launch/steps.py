@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from stackd.api.cluster import UPDATE_NODE, UpdateNodeRequest
 from stackd.api.control.sources import PutSourceRequest
 from stackd.cli.commands.launch.access import Access, forget_access
+from stackd.cli.commands.launch.backup import backup_steps
 from stackd.cli.commands.launch.draft import Draft
 from stackd.cli.commands.launch.keys import Keys
 from stackd.cli.commands.launch.release import Release
@@ -87,6 +88,7 @@ class DeploymentSteps:
         steps: Steps = {}
         if (self.draft.secrets or keys.foreign) and not has_keys:
             steps[f"create the cluster's key for encrypted files, and keep its recovery key in {keys.path}"] = keys.create
+        steps |= backup_steps(session)  # before the commit that names the target, since no later run asks again
         if paths:
             steps[f"write and commit {', '.join(paths)}"] = self._commit
         if email and not facts.acme_email:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 import click
 
 from stackd.api.cluster import CLUSTER_INFO
+from stackd.api.control.backups import BACKUP_TARGETS
 from stackd.api.control.service import NODES, STACKS, WHO
 from stackd.api.control.sources import SOURCES
 from stackd.api.control.volumes import VOLUMES
@@ -41,6 +42,8 @@ class ClusterFacts:
     stacks: Sequence[StackView] = ()
     volumes: Sequence[VolumeView] = ()
     keys: Mapping[str, Sequence[FileKeyView]] = field(default_factory=dict)
+    backup_targets: Mapping[str, str] = field(default_factory=dict)
+    """Their locations, by name."""
 
     @property
     def entry_nodes(self) -> list[NodeView]:
@@ -60,6 +63,8 @@ class Target:
         self.server = server
         self.state = MANAGER
         self.facts = ClusterFacts()
+        self.has_docker = False
+        """The Docker of `server` has answered. A dry run also goes on without one."""
 
     @property
     def is_connected(self) -> bool:
@@ -95,6 +100,7 @@ class Target:
                 stacks=daemon.call(STACKS, Empty()).items,
                 volumes=daemon.call(VOLUMES, Empty()).items,
                 keys=public_keys(daemon),
+                backup_targets={target.name: target.location for target in daemon.call(BACKUP_TARGETS, Empty()).items},
             )
 
     def web_addresses(self) -> list[str]:

@@ -13,6 +13,7 @@ from tests.support.stack_files.untidy_shop import FILES, PRODUCTION
 ADDRESS = "203.0.113.7"
 ANSWERS = ("--domain", "shop.test", "--answer", "web.keep:/app=none", "--env-file", "../live.env")
 NO_MIGRATION = ("before each release", "")
+NO_BACKUP = ("Back up the data", "none")
 
 
 class NewServer:
@@ -38,7 +39,7 @@ class NewServer:
         pass
 
     def run(self, *command):
-        assert command[:2] == ("docker", "ps")
+        assert command[:2] in (("docker", "ps"), ("docker", "volume"))
         return ""
 
 

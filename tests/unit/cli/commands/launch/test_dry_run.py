@@ -164,3 +164,13 @@ def test_mount_that_only_full_host_access_permits_is_called_root_access(launch, 
     said = " ".join((done.out + done.err).split())
     assert "bind-mounts /. Remove that, or go on to give everybody who can push root access" in said
     assert "bind-mounts /opt/keys. Remove that, or go on to give everybody who can push this access" in said
+
+
+def test_password_is_generated_only_while_the_servers_docker_lacks_the_volume(launch, shop, monkeypatch):
+    compose = COMPOSE.replace("{DB_HOST: db}", "{URL: 'postgres://shop:laptop@db/shop'}")
+    shop.commit({"compose.yaml": compose.replace("store:1", "store:1\n    environment: {POSTGRES_PASSWORD: laptop}")})
+    assert "postgres://shop:${POSTGRES_PASSWORD}@db/shop" in launch("--dry-run", *ANSWERS).out
+    monkeypatch.setattr(NewServer, "run", lambda _, *command: "shop_db" if "volume" in command else "")
+    said = " ".join(launch("--dry-run", *ANSWERS).out.split())
+    assert "the volume db may have data" in said
+    assert "with the generated password" not in said

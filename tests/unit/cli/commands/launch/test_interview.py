@@ -8,7 +8,7 @@ import pytest
 from stackd.cli.commands.launch import workflow
 from tests.support.builders.sources import write
 from tests.support.stack_files.untidy_shop import COMPOSE
-from tests.unit.cli.commands.launch.conftest import ANSWERS, NO_MIGRATION, NewServer
+from tests.unit.cli.commands.launch.conftest import ANSWERS, NO_BACKUP, NO_MIGRATION, NewServer
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("git")]
 
@@ -33,7 +33,7 @@ def test_routine_proposals_fold_and_keep_their_keys(launch, shop):
 
 
 def test_fold_opens_on_a_terminal(converse):
-    folded, _, opened = converse([NO_MIGRATION, ("to accept", "all")], *ANSWERS).out.partition("routine choices")
+    folded, _, opened = converse([NO_MIGRATION, NO_BACKUP, ("to accept", "all")], *ANSWERS).out.partition("routine choices")
     assert "(web.restart)" not in folded
     assert "(web.restart)" in opened
 
@@ -41,7 +41,7 @@ def test_fold_opens_on_a_terminal(converse):
 def test_answers_outlive_a_stop_encrypted_and_yield_to_options(converse, launch, tmp_path):
     converse(TYPED, *VALUES)
     assert not [path for path in tmp_path.rglob("*") if path.is_file() and b"typed.test" in path.read_bytes()]
-    assert "[typed.test]" in converse([NO_MIGRATION, ("to accept", "")], *VALUES).out
+    assert "[typed.test]" in converse([NO_MIGRATION, NO_BACKUP, ("to accept", "")], *VALUES).out
     assert "typed.test" not in launch("--dry-run", *ANSWERS).out
 
 
@@ -59,7 +59,7 @@ def test_neither_a_dry_run_nor_an_invalid_answer_is_remembered(converse):
 
 def test_consent_to_a_readable_value_is_not_remembered(converse, launch, shop):
     shop.commit({"compose.yaml": COMPOSE.replace("build: .", "build: .\n    labels: {a: $API_KEY}")})
-    assert "[ignore]" in converse([NO_MIGRATION, ("to accept", ""), ("to stop", "1")], *ANSWERS).out
+    assert "[ignore]" in converse([NO_MIGRATION, NO_BACKUP, ("to accept", ""), ("to stop", "1")], *ANSWERS).out
     assert "settled: readable:API_KEY" in launch("--yes", *ANSWERS).err
 
 

@@ -117,7 +117,7 @@ def test_secret_that_another_env_file_copies_into_the_overlay_stops_the_launch(l
 @pytest.mark.parametrize(("replies", "is_accepted"), [([""], False), (["1", ""], True)])
 def test_terminal_asks_and_enter_refuses(launch, build_with, monkeypatch, replies, is_accepted):
     build_with("THEME=dark")
-    left = ["none", "none", "", *replies]  # the first three are for the override file, the migration and the proposals
+    left = ["none", "none", "none", "", *replies]  # for the override file, the migration, the backup and the proposals
     monkeypatch.setattr(workflow, "will_ask", lambda *_, **__: True)
     monkeypatch.setattr(click, "confirm", lambda *_, **__: False)
     monkeypatch.setattr(click, "prompt", lambda *_, **__: left.pop(0))

@@ -7,7 +7,7 @@ from stackd.launch.env_files import values_in
 from stackd.launch.yaml_edits import value_at
 from tests.support.builders.sources import write
 from tests.support.stack_files.untidy_shop import COMPOSE, PRODUCTION
-from tests.unit.cli.commands.launch.conftest import ANSWERS, NO_MIGRATION
+from tests.unit.cli.commands.launch.conftest import ANSWERS, NO_BACKUP, NO_MIGRATION
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("git")]
 
@@ -76,7 +76,7 @@ def test_repeated_variable_keeps_its_last_value(launch, tmp_path, drafts):
 
 def test_empty_password_is_named_once_without_a_prompt(converse, tmp_path):
     write(tmp_path, {"live.env": f"{PRODUCTION}MAIL_PASSWORD=\n"})
-    assert converse([("override", ""), NO_MIGRATION], *ANSWERS).out.count("MAIL_PASSWORD") == 1
+    assert converse([("override", ""), NO_MIGRATION, NO_BACKUP], *ANSWERS).out.count("MAIL_PASSWORD") == 1
 
 
 def test_front_ends_variable_lives_with_the_stacks_variables(launch, shop, tmp_path, drafts):

@@ -21,7 +21,7 @@ def imported(stackd, tmp_path):
 
 def test_findings_come_with_their_remedies(imported):
     findings = {finding["key"]: finding["text"] for finding in imported(FILES)["findings"]}
-    assert "`x-stackd.public_ports: []`" in findings["public_ports"]
+    assert "`x-stackd: {public_ports: []}`" in findings["public_ports"]
     assert "`- db:5432`" in findings["db.close:5432"]
     assert "`restart: unless-stopped`" in findings["web.restart"]
     assert "`env_file: [.env]`" in findings["web.env:.env"]
