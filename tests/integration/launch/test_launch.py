@@ -4,6 +4,7 @@ This follows docs/guides/launch.md. The servers have no systemd, so their daemon
 """
 
 import json
+import time
 
 import pytest
 
@@ -29,6 +30,12 @@ def create_shop(laptop, name="shop", files=FILES):
 
 def release(laptop, script, code=0):
     return laptop.run(f"{script} && git commit -qam change && git push -q && stackd sync shop --wait", code)
+
+
+def interrupt_prompt(_screen):
+    """Type Ctrl-C as late as a person would. Python misses one between printing a prompt and reading its answer."""
+    time.sleep(1)
+    return "\x03"
 
 
 def build_fresh_clone(laptop):
@@ -115,7 +122,7 @@ def test_prompts_on_a_terminal_an_interruption_and_a_second_application(tmp_path
             ("Go on?", "y\n"),
             ("==> push", "\x03"),
         ]
-        laptop.converse(laptop.launch_command(), [*dialogue[:2], ("[none]", "\n"), ("Host name for web", "\x03")])
+        laptop.converse(laptop.launch_command(), [*dialogue[:2], ("[none]", "\n"), ("Host name for web", interrupt_prompt)])
         laptop.environment["EDITOR"] = "true"
         code, screen = laptop.converse(laptop.launch_command(), dialogue[1:])
         assert code != 0
