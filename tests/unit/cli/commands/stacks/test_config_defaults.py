@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from stackd.spec.deploy import with_written_keys
 from stackd.spec.stack.loose_pins import DEFAULT_IMAGE_PIN
 from tests.support.builders.spec import load
 
@@ -32,10 +31,14 @@ def test_printed_stack_has_the_defaults(stackd, tmp_path, dialect):
     assert ("order: start-first" in printed, "defaults:" in printed) == (True, False)
     filled = load(f"{STACK}x-stackd: {rules}", directory=str(tmp_path)).spec
     assert printed.count("pin_image") == 1, "a default pin would bind more once it is written"
+    (web,) = (service for service in load(printed).spec.services if service.name == "web")
+    assert {"update_config.order", "update_config.failure_action"} <= set(web.settings.unless_data), "they still yield to data"
     written_out = tuple(  # the other defaults are now in the file
         replace(service, filled_fields=("pin_image",), loose_pins=(DEFAULT_IMAGE_PIN,))
         if service.name == "db"
-        else replace(service, settings=with_written_keys(service.settings), filled_fields=(), loose_pins=())
+        else replace(
+            service, settings=replace(service.settings, unless_data=web.settings.unless_data), filled_fields=(), loose_pins=()
+        )
         for service in filled.services
     )
     assert load(printed).spec == replace(filled, services=written_out)
