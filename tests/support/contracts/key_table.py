@@ -8,8 +8,10 @@ The table in docs/specification/nodes.md is generated from it.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +34,9 @@ from stackd.spec.stack import (
     Resources,
     Ulimit,
 )
+
+OWN_ADDRESS = str(IPv4Address("127.64.0.0") + os.getpid())
+"""The tests of both executors may publish the same port at the same time."""
 
 
 @dataclass(frozen=True)
@@ -696,8 +701,8 @@ def _task() -> tuple[Key, ...]:
     given = Probe("echo $DOCKER_RESOURCE_GPU", "gpu-7", "assigned resources are passed as environment variables")
     scheduler = AsDocker("used by the scheduler")
     logged = LogDriver(name="json-file", options=(("max-file", "2"), ("max-size", "5m")))
-    port = Port(target=80, published=18_080, protocol="tcp", host_ip="127.87.65.43", mode=PublishMode.HOST)
-    binding = {"HostIp": "127.87.65.43", "HostPort": "18080"}
+    port = Port(target=80, published=18_080, protocol="tcp", host_ip=OWN_ADDRESS, mode=PublishMode.HOST)
+    binding = {"HostIp": OWN_ADDRESS, "HostPort": "18080"}
     forwarded = Planned("ports.0.number", 18_080, "forwarded from the node")
     return (
         Key("TaskSpec.container", "services", **both(Note("see the other rows of this table"))),
@@ -800,7 +805,7 @@ def _task() -> tuple[Key, ...]:
             "Port.host_ip",
             "ports.host_ip",
             Inspect("HostConfig.PortBindings.80/tcp", [binding]),
-            Planned("ports.0.host_ip", "127.87.65.43", "the port is published only on this address"),
+            Planned("ports.0.host_ip", OWN_ADDRESS, "the port is published only on this address"),
         ),
         Key(
             "Port.mode",
