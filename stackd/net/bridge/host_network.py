@@ -441,7 +441,7 @@ class BridgeNetwork:
         for link in self._netlink.links():
             directory = link.alias.removeprefix(OWNER_ALIAS)
             if link.alias.startswith(OWNER_ALIAS + "/") and not os.path.isdir(directory):
-                self._remove(link.name)
+                self._remove(link)
 
     def _remove_own(self) -> None:
         """Remove this daemon's Linux bridge. If it was already deleted and another daemon's bridge now has the same name, leave
@@ -450,15 +450,15 @@ class BridgeNetwork:
         assert self._bridge is not None
         found = next((link for link in self._netlink.links() if link.name == self._bridge.name), self._bridge)
         if found.alias == self._alias:
-            self._remove(found.name)
+            self._remove(found)
 
-    def _remove(self, bridge: str) -> None:
+    def _remove(self, bridge: Link) -> None:
         """Remove a bridge with its nftables table and its rules in the host's firewall."""
         if self._nft is not None:
-            self._nft.run(ports.drop_table(bridge))
+            self._nft.run(ports.drop_table(bridge.name))
         elif self.publishing.has_egress:
-            masquerade.drop(bridge)
-        self._netlink.delete(bridge)
+            masquerade.drop(bridge.name)
+        self._netlink.delete_index(bridge.index)  # another daemon's new bridge may have its name by now
         sync_firewall()
         self._sync_forwarding()
 

@@ -250,6 +250,10 @@ class Netlink(NetlinkSocket):
             raise
         return True
 
+    def delete_index(self, index: int) -> None:
+        """Delete the interface with this index, if it still exists."""
+        self.send_batch(encode("RTM_DELLINK", ACK, {"index": index}), ignore=(errno.ENODEV,))
+
     def set_alias(self, index: int, alias: str) -> None:
         self.request("RTM_NEWLINK", ACK, {"index": index}, IFLA_IFALIAS=alias)
 

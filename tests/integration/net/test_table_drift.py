@@ -56,3 +56,22 @@ def test_rules_of_a_task_are_reloaded_only_after_a_change_to_their_own_table(hos
         rules.load(Ruleset({"10.9.0.100": (), "10.9.0.200": ("10.9.0.2", "10.9.0.3"), "10.9.0.201": many[:90]}))
         harm = "delete element inet stackd services4 { 10.9.0.200 }"
         namespaces.inside(host, lambda: check_repairs(rules.repair, "inet stackd", [harm]))
+
+
+def test_removal_of_an_orphan_spares_the_new_bridge_that_has_taken_its_name(host, tmp_path, monkeypatch):
+    def script():
+        for name in ("gone", "slow", "fast"):
+            (tmp_path / name).mkdir()
+        with closing(BridgeNetwork(tmp_path / "gone")) as gone:
+            gone.allocate("old")
+        (tmp_path / "gone").rmdir()
+        with closing(BridgeNetwork(tmp_path / "slow")) as slow, closing(BridgeNetwork(tmp_path / "fast")) as fast:
+            remove, endpoints = slow._remove, []
+            monkeypatch.setattr(slow, "_remove", lambda orphan: (endpoints.append(fast.allocate("new")), remove(orphan)))
+            slow.allocate("late")
+            with namespaces.anonymous() as task:
+                fast.attach(endpoints[0], f"/proc/self/fd/{task}")
+            fast.repair()
+            assert "masquerade" in nft("list table ip stackd0")
+
+    namespaces.inside(host, script)
