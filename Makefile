@@ -1,6 +1,6 @@
 # Start with `make demo` and `make test`. `make help` lists the other targets.
 PYTHON_VERSION := $(file <.python-version)
-PYTHON ?= $(if $(shell command -v python$(PYTHON_VERSION)),python$(PYTHON_VERSION),python3)
+PYTHON ?= $(shell packaging/find-python.sh)
 VENV := .venv
 BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
@@ -33,6 +33,7 @@ INIT_BUILDS := build/enter/init-x86_64 build/enter/init-aarch64
 # $(call environment,FOLDER,REQUIREMENTS): install the locked versions, verified by hash, and stackd from this checkout.
 define environment
 	@packaging/check-python.sh $(PYTHON)
+	@packaging/check-python.sh $(1)/bin/python 2>/dev/null || rm -rf $(1)  # venv would keep the link to an older Python
 	$(PYTHON) -m venv $(1)
 	$(1)/bin/python $(PIP) install --require-hashes --requirement packaging/$(2)
 	$(1)/bin/python $(PIP) install --no-deps $(BUILD_OPTIONS) --config-settings editable_mode=compat --editable .

@@ -2,11 +2,20 @@
 
 import runpy
 import shutil
+import sys
 from pathlib import Path
 
 from setuptools import setup
 from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
+
+# pip would only say that the version differs. `make` has packaging/check-python.sh for the same purpose.
+if sys.version_info < (3, 14):  # noqa: UP036 - older versions get this far
+    sys.exit(
+        f"error: cannot install stackd: this is Python {sys.version_info[0]}.{sys.version_info[1]}, and it needs 3.14\n"
+        "  hint: use python3.14, as with `pipx install --python python3.14`. "
+        "To get it, run this in a clone of stackd's repository: packaging/get-python.sh"
+    )
 
 
 def record_commit(tree: str) -> None:

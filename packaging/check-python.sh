@@ -1,32 +1,31 @@
 #!/bin/sh
 # Usage: packaging/check-python.sh PYTHON. Says what to do if that interpreter can't create stackd's virtual environment.
 python=$1
+scripts=${0%/*}
+read -r wanted <"$scripts/../.python-version"
 
 fail() { # CAUSE HINT
   printf 'error: cannot create the virtual environment: %s\n  hint: %s\n' "$1" "$2" >&2
   exit 1
 }
 
-is_supported() { # PYTHON
-  "$1" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null
+fail_for_version() { # CAUSE
+  found=$("$scripts/find-python.sh")
+  [ "$(version_of "$found")" != "$wanted" ] || fail "$1" "repeat the command with PYTHON=$found"
+  fail "$1" "to install Python $wanted in your home directory, run: $scripts/get-python.sh"
 }
 
-if ! is_supported "$python"; then
-  version=$("$python" -c 'import platform; print(platform.python_version())' 2>/dev/null)
-  if [ -n "$version" ]; then
-    cause="$python is Python $version, and stackd needs 3.11 or later"
-  else
-    cause="$python was not found"
-  fi
-  for other in python3.14 python3.13 python3.12 python3.11; do
-    if is_supported "$other"; then
-      fail "$cause" "repeat the command with PYTHON=$other"
-    fi
-  done
-  fail "$cause" "install python3.11 (on Debian and Ubuntu: python3.11-venv), and repeat the command with PYTHON=python3.11"
-fi
+version_of() { # PYTHON
+  "$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null
+}
 
+version=$(version_of "$python") || fail_for_version "$python was not found"
+if [ "${version%.*}" -lt 3 ] || [ "${version#*.}" -lt "${wanted#*.}" ]; then
+  fail_for_version "$python is Python $version, and stackd needs $wanted"
+fi
+if [ "$version" != "$wanted" ] && ! command -v "${CC:-cc}" >/dev/null; then
+  fail_for_version "$python is Python $version, for which ruamel.yaml.clib needs a C compiler"
+fi
 if ! "$python" -c 'import ensurepip, venv' 2>/dev/null; then
-  package=$("$python" -c 'import sys; print("python%d.%d-venv" % sys.version_info[:2])')
-  fail "$python has no venv module" "on Debian and Ubuntu, run: sudo apt install $package"
+  fail "$python has no venv module" "on Debian and Ubuntu, run: sudo apt install python$version-venv"
 fi

@@ -1,5 +1,6 @@
 # Forgejo Actions: copy this file to .forgejo/workflows/stackd.yml. README.md shows how to create the contexts in ci/.
 # The runner's image needs Node.js, git, curl, pipx and the Docker CLI. The secret REGISTRY_TOKEN needs the scope write:package.
+# If the image has no Python 3.14, uv downloads it.
 name: stackd
 
 on:
@@ -9,8 +10,8 @@ on:
     types: [opened, reopened, synchronize, closed]
 
 env:
-  PIPX_BIN_DIR: /usr/local/bin
-  STACKD_PACKAGE: git+https://git.example.org/stackd.git
+  UV_TOOL_BIN_DIR: /usr/local/bin
+  STACKD_PACKAGE: git+https://git.example.org/stackd.git@v2.1.0
   IMAGE: git.example.org/example/shop
   TAG: ${{ github.sha }}
   NUMBER: ${{ github.event.pull_request.number || 0 }}
@@ -25,7 +26,7 @@ jobs:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
+      - run: pipx run uv tool install --python 3.14 "$STACKD_PACKAGE"
       - run: stackd validate --git -f shop
 
   build:
@@ -53,7 +54,7 @@ jobs:
       HEAD: ${{ github.event.pull_request.head.sha }}
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
+      - run: pipx run uv tool install --python 3.14 "$STACKD_PACKAGE"
       - run: stackd image set -f shop "$IMAGE:$TAG"
       - run: stackd apply -f shop --environment preview -p "shop-pr-$NUMBER" --preview 3d --yes
       - name: Link the preview on the pull request
@@ -71,7 +72,7 @@ jobs:
       STACKD_CONTEXT: ci/preview.json
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
+      - run: pipx run uv tool install --python 3.14 "$STACKD_PACKAGE"
       - run: |
           stacks=$(stackd stack ls -o name)
           if echo "$stacks" | grep -qx "shop-pr-$NUMBER"; then stackd stack rm --yes "shop-pr-$NUMBER"; fi
@@ -85,7 +86,7 @@ jobs:
       STACKD_CONTEXT: ci/deploy.json
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
+      - run: pipx run uv tool install --python 3.14 "$STACKD_PACKAGE"
       - run: stackd image set -f shop "$IMAGE:$TAG" --commit --push --branch main --message "Deploy $TAG [skip ci]"
       - run: stackd sync staging --wait --commit "$(git rev-parse HEAD)"
       # Exit code 3 means that the commit has passed staging, and waits for `stackd approve production`.

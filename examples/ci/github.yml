@@ -8,7 +8,7 @@ on:
     types: [opened, reopened, synchronize, closed]
 
 env:
-  STACKD_PACKAGE: git+https://git.example.org/stackd.git
+  STACKD_PACKAGE: git+https://git.example.org/stackd.git@v2.1.0
   IMAGE: ghcr.io/example/shop
   TAG: ${{ github.sha }}
   NUMBER: ${{ github.event.pull_request.number || 0 }}
@@ -24,7 +24,9 @@ jobs:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.14"}
+      - run: pipx install --python python3.14 "$STACKD_PACKAGE"
       - run: stackd validate --git -f shop -o github
 
   build:
@@ -53,7 +55,9 @@ jobs:
       HEAD: ${{ github.event.pull_request.head.sha }}
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.14"}
+      - run: pipx install --python python3.14 "$STACKD_PACKAGE"
       - run: stackd image set -f shop "$IMAGE:$TAG"
       - run: stackd apply -f shop --environment preview -p "shop-pr-$NUMBER" --preview 3d --yes >> "$GITHUB_STEP_SUMMARY"
       - name: Link the preview on the pull request
@@ -71,7 +75,9 @@ jobs:
       STACKD_CONTEXT: ci/preview.json
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.14"}
+      - run: pipx install --python python3.14 "$STACKD_PACKAGE"
       - run: |
           stacks=$(stackd stack ls -o name)
           if echo "$stacks" | grep -qx "shop-pr-$NUMBER"; then stackd stack rm --yes "shop-pr-$NUMBER"; fi
@@ -85,7 +91,9 @@ jobs:
       STACKD_CONTEXT: ci/deploy.json
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$STACKD_PACKAGE"
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.14"}
+      - run: pipx install --python python3.14 "$STACKD_PACKAGE"
       - run: stackd image set -f shop "$IMAGE:$TAG" --commit --push --branch main --message "Deploy $TAG [skip ci]"
       - run: stackd sync staging --wait --commit "$(git rev-parse HEAD)"
       # Exit code 3 means that the commit has passed staging, and waits for `stackd approve production`.

@@ -7,7 +7,7 @@ workflow:
 stages: [validate, build, deploy]
 
 variables:
-  STACKD_PACKAGE: git+https://git.example.org/stackd.git
+  STACKD_PACKAGE: git+https://git.example.org/stackd.git@v2.1.0
   STACKD_AUDIENCE: the-audience-in-your-contexts
   IMAGE: $CI_REGISTRY_IMAGE
   TAG: $CI_COMMIT_SHA

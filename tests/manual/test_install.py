@@ -3,6 +3,7 @@
 import os
 import re
 import subprocess
+import sys
 
 import pytest
 
@@ -17,7 +18,8 @@ UPGRADE = Page("operations/upgrade.md")
 
 def with_package_index(script, folder, **variables):
     """Run commands on this machine, because the test hosts reach no package index."""
-    subprocess.run(["bash", "-ec", script], cwd=folder, env=os.environ | variables, check=True)
+    path = f"{sys.base_prefix}/bin:{os.environ['PATH']}"  # for python3.14
+    subprocess.run(["bash", "-ec", script], cwd=folder, env=os.environ | {"PATH": path} | variables, check=True)
 
 
 def simulate_apt(command, folder):
@@ -59,8 +61,8 @@ def test_a_pip_installation_is_upgraded_with_its_tasks_and_options(tmp_path):
             "git clone -q old new; git -C new commit -q --allow-empty -m new; git -C new rev-parse HEAD"
         ).split()[-1]
         upgrade = UPGRADE["Upgrade a pip installation"]
-        with_package_index(user.reworded(f"{upgrade.command(0)}\n{upgrade.command(1)}"), tmp_path / "new")
-        user.follow(upgrade, 2, 3)
+        with_package_index(user.reworded("\n".join(map(upgrade.command, range(3)))), tmp_path / "new")
+        user.follow(upgrade, 3, 4)
         versions = user.follow(UPGRADE["Upgrade a node", 1], words={"unlock": f"unlock <<<{key}"})
         assert versions.count(commit[:7]) == 2
         user.cluster.until_ready(1)

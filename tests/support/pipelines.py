@@ -15,7 +15,7 @@ from tests.support.servers.gitea import ADDRESS, REPOSITORY
 
 EXAMPLE = Path(__file__).parents[2] / "examples" / "ci"
 
-_INSTALL = re.compile(r'pipx? install "\$STACKD_PACKAGE"')
+_INSTALL = re.compile(r'pipx? [\w .-]+ "\$STACKD_PACKAGE"')
 
 
 class Event(NamedTuple):

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.support.hosts.bare_debian import CHECKOUT, BareDebian, bare_debian
+from tests.support.hosts.bare_debian import CHECKOUT, PYTHON, BareDebian, bare_debian
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "net", "debootstrap"), pytest.mark.timeout(1500)]
 
@@ -34,6 +34,13 @@ def test_demo_works_on_bare_debian_with_git_and_installs_no_development_tools() 
             assert "http://127.0.0.1:8080/ responds: Hello from stackd" in ended.stdout
             assert "Everything is down." in ended.stdout
         assert machine.run("test ! -e .venv && test ! -e build/demo/bin/pytest").returncode == 0
+
+
+@pytest.mark.parametrize("target", ["demo", "test"])
+def test_make_says_how_to_get_python_if_there_is_only_debians(machine: BareDebian, target: str) -> None:
+    ended = machine.run(f"mount --bind /dev/null $(realpath {PYTHON}); make --always-make {target}", user=ROOT)
+    assert "python3 is Python 3.11, and stackd needs 3.14" in ended.stderr
+    assert "run: packaging/get-python.sh\n" in ended.stderr
 
 
 @pytest.mark.parametrize("user", [ROOT, USER])

@@ -1,4 +1,5 @@
-"""A minimal Debian system with only Python and make added: no Docker Engine, packet filter or git.
+"""A minimal Debian system with only make, its own Python and the Python of these tests added. It has no Docker Engine, packet
+filter or git.
 
 debootstrap builds the file tree once, and it is cached in `build/`. Commands run in their own mount, PID, UTS and network
 namespaces, with the usual /proc, /sys and /dev. Their processes and mounts disappear when they exit, even if they are killed.
@@ -26,6 +27,7 @@ USER = 1000
 HOME = "/home/user"
 PROJECT = f"{HOME}/stackd"
 PACKAGES = "/srv/packages"
+PYTHON = f"/usr/local/bin/python{sys.version_info.major}.{sys.version_info.minor}"
 
 MAKE_SECONDS = 1200
 """Timeout for debootstrap, which needs one CPU minute and downloads 60 MB."""
@@ -82,6 +84,7 @@ def bare_debian(*packages: str) -> Iterator[BareDebian]:
         with (root / "etc/passwd").open("a") as passwd:
             passwd.write(f"user:x:{USER}:{USER}::{HOME}:/bin/bash\n")
         _copy_checkout(root / PROJECT.lstrip("/"))
+        _copy_python(root)
         _fetch_packages(root / PACKAGES.lstrip("/"))
         subprocess.run(["chown", "--recursive", f"{USER}:{USER}", str(root / HOME.lstrip("/"))], check=True, timeout=60)
         yield BareDebian(root)
@@ -116,9 +119,17 @@ def _copy_checkout(target: Path) -> None:
     shutil.copytree(CHECKOUT, target, ignore=ignored)
 
 
+def _copy_python(root: Path) -> None:
+    """Install the interpreter of these tests as `PYTHON`, in place of the one that a user would download."""
+    link = root / PYTHON.lstrip("/")
+    home = Path(sys.base_prefix).resolve()
+    shutil.copytree(home, root / home.relative_to("/"), symlinks=True, ignore=shutil.ignore_patterns("site-packages", "test"))
+    link.symlink_to(home / "bin" / link.name)
+
+
 def _fetch_packages(target: Path) -> None:
     """Download every package that `make env` installs, using this machine's pip settings."""
-    pip = [sys.executable, "-m", "pip", "--python", "/usr/bin/python3", "--quiet", "--disable-pip-version-check"]
+    pip = [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check"]
     fetch = [*pip, "download", "--dest", str(target)]
     requirements = CHECKOUT / "packaging" / "requirements-dev.txt"
     for wanted in (["--no-deps", "--requirement", str(requirements)], ["setuptools", "wheel"]):
