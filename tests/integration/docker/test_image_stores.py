@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
-import subprocess
 from collections.abc import AsyncGenerator, Callable
+from compression import gzip, zstd
 from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
@@ -92,9 +92,7 @@ def test_image_of_the_node_is_recorded_although_its_registry_denies_the_unknown_
 def test_image_with_zstd_layers_is_pulled_or_the_error_names_the_engines_age(dockerd: PrivateDockerd, size: int) -> None:
     registry = FakeRegistry()
     layers = [tar_of({"version": os.urandom(size)})]
-    registry.tag(
-        "z", registry.blobs.put_image(layers, {}, pack=lambda data: subprocess.check_output(["zstd", "-c"], input=data))
-    )
+    registry.tag("z", registry.blobs.put_image(layers, {}, pack=zstd.compress))
     with registry.serving() as address, DockerApiClient(dockerd.url) as client:
         image = f"{address}/shop/web:z"
         if int(client.version()["Version"].partition(".")[0]) >= 23:
@@ -129,7 +127,7 @@ def test_refused_login_of_the_node_stops_only_the_pull_of_a_private_image(docker
 def test_pushed_oci_archive_is_loaded(bench: DockerHarness, run: Callable[..., None], tmp_path: Path, packer: str) -> None:
     blobs, name = Blobs(), f"pushed:{packer}"
     layers = [tar_of({packer: b"content"})]
-    top = blobs.put_image(layers, {"Env": ["A=1"]}, pack=lambda data: subprocess.check_output([packer, "-c"], input=data))
+    top = blobs.put_image(layers, {"Env": ["A=1"]}, pack={"gzip": gzip, "zstd": zstd}[packer].compress)
     archive = oci_archive(blobs, blobs.put_index(top), f"docker.io/library/{name}")
 
     async def fetch(digest: str, offset: int) -> AsyncGenerator[ContentChunk]:

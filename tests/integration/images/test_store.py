@@ -10,6 +10,7 @@ import stat
 import subprocess
 import tarfile
 from collections.abc import Iterator
+from compression import zstd
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -99,22 +100,23 @@ def describe_tree(tree: Path) -> dict[str, tuple[object, ...]]:
     return found
 
 
-@pytest.mark.needs("zstd")
 def test_load_supports_zstd_layers(store: ImageStore) -> None:
     blobs = Blobs()
     tar = tar_of({"random": os.urandom(3_000_000), "zeros": bytes(9_000_000)})
 
     def packed(data: bytes) -> bytes:
-        return subprocess.run(["zstd", "-c"], input=data, capture_output=True, check=True).stdout
+        """Write several frames, and a skippable one at the end, as Podman's `zstd:chunked` does."""
+        return zstd.compress(data[:1000]) + zstd.compress(data[1000:]) + b"\x50\x2a\x4d\x18\x04\0\0\0list"
 
     top = blobs.put_image([tar], {}, pack=packed)
     image = load(store, oci_archive(blobs, top, "app:1"))
     assert (top_layer_dir(store, image) / "zeros").stat().st_size == 9_000_000
     (layer,) = [digest for digest, data in blobs.items() if data[:4] == b"\x28\xb5\x2f\xfd"]
-    short = Blobs()
-    with pytest.raises(StackdError) as damaged:
-        load(store, oci_archive(short, short.put_image([tar[::-1]], {}, pack=lambda data: packed(data)[:-9]), "app:2"))
-    assert damaged.value.code == "image.layer.damaged"
+    for damage in (lambda data: packed(data)[:-21], lambda data: packed(data)[:4] + data):
+        other = Blobs()
+        with pytest.raises(StackdError) as damaged:
+            load(store, oci_archive(other, other.put_image([tar_of({"a": os.urandom(9000)})], {}, pack=damage), "app:2"))
+        assert damaged.value.code == "image.layer.damaged"
     assert len(blobs[layer]) < 4_000_000
 
 
