@@ -10,7 +10,7 @@ from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
 
 # pip would only say that the version differs. `make` has packaging/check-python.sh for the same purpose.
-if sys.version_info < (3, 14):  # noqa: UP036 - older versions get this far
+if sys.version_info < (3, 14):
     sys.exit(
         f"error: cannot install stackd: this is Python {sys.version_info[0]}.{sys.version_info[1]}, and it needs 3.14\n"
         "  hint: use python3.14, as with `pipx install --python python3.14`. "

@@ -18,3 +18,21 @@ CODE: tuple[str, ...] = (
     "stackd.agent.layers.watcher:LayerWatcher.predecessor_of",
 )
 """The modules and functions that serve only the step from 2.0. They stay in the layers whose records they need."""
+
+RUN_ON_3_11 = (
+    "stackd.agent.executor.monitor.client",
+    "stackd.images.userns",
+    "stackd.agent.entry_health.__main__",
+    "stackd.agent.executor.keeper.__main__",
+    "stackd.agent.executor.monitor.__main__",
+    "stackd.agent.executor.monitor.archive",
+    "stackd.agent.executor.monitor.exec",
+    "stackd.agent.tasks.socket_keeper",
+    "stackd.images.__main__",
+    "stackd.net.relay.__main__",
+)
+"""The modules that keep to Python 3.11, together with all that they import, because 2.0 may load them from an upgraded package.
+
+Its zygote imports the first two late. Its daemon starts the others as scripts, on 3.11 until dpkg has replaced the interpreter.
+`per-file-target-version` in pyproject.toml goes with this list.
+"""

@@ -130,7 +130,7 @@ _CHECKS = {
     "ps": partial(_program, "ps"),
     "ssh-keygen": partial(_program, "ssh-keygen"),
     "sshd": partial(_program, "sshd"),
-    "zstd": partial(_program, "zstd"),
+    "python3.11": partial(_program, "/usr/bin/python3.11"),
     "systemd": partial(_program, "systemd-analyze"),
     "debootstrap": _debootstrap,
     "binfmt": _private_binfmt,

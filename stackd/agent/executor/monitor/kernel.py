@@ -1,4 +1,7 @@
-"""ctypes wrappers for system calls that Python 3.11's os module lacks. They raise OSError naming the failed path or call."""
+"""ctypes wrappers for system calls that the os module lacks. They raise OSError naming the failed path or call.
+
+`os.setns` and `os.unshare` can replace theirs once `base.previous_release.RUN_ON_3_11` is gone.
+"""
 
 from __future__ import annotations
 
