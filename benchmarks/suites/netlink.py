@@ -25,7 +25,6 @@ from pyroute2.netlink.nfnetlink.nftsocket import nft_set_elem_list_msg
 
 from benchmarks.suites.network import address, namespace
 from benchmarks.support.figures import figure
-from stackd.agent.executor.monitor.kernel import CLONE_NEWNET, unshare
 from stackd.net.kernel.codec import ACK, DUMP, decode, encode, nested, raw_message
 from stackd.net.kernel.conntrack import delete_flows
 from stackd.net.kernel.netlink import NETLINK_NETFILTER, Netlink, NetlinkSocket, dump_request
@@ -134,7 +133,7 @@ def measure_backends() -> None:
 
 def main(arguments: Sequence[str]) -> int:
     argparse.ArgumentParser(prog="make bench NAME=netlink", description=__doc__).parse_args(arguments)
-    unshare(CLONE_NEWNET)
+    os.unshare(os.CLONE_NEWNET)
     with VxlanNetlink() as host, ExitStack() as stack:
         measure_request(host)
         measure_idle(host, stack)

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import statistics
 import subprocess
 import sys
@@ -25,7 +26,6 @@ from pathlib import Path
 
 from benchmarks.suites.network import FRONT, address, namespace
 from benchmarks.support.figures import figure, ratio
-from stackd.agent.executor.monitor.kernel import CLONE_NEWNET, unshare
 from stackd.api.control.service import SCALE, ScaleRequest
 from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.engine.state.values import Attachment
@@ -199,7 +199,9 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("--part", choices=PARTS, action="append", help="run only this part (repeatable)")
     parts = parser.parse_args(arguments).part or PARTS
     if parts == ["remote"]:
-        unshare(CLONE_NEWNET)  # nodes probe their peers, and these peers are fictitious: keep the probes in an empty namespace
+        os.unshare(
+            os.CLONE_NEWNET
+        )  # nodes probe their peers, and these peers are fictitious: keep the probes in an empty namespace
         measure_remote()
         return 0
     if "remote" in parts:

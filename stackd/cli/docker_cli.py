@@ -10,6 +10,7 @@ import json
 import re
 import subprocess
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import batched
 from typing import Any, BinaryIO
 
 from stackd.base.errors import NotFound, StackdError
@@ -48,11 +49,7 @@ class DockerCli:
         """Return the `docker inspect` data of the named objects. Objects that were removed since they were listed are
         skipped.
         """
-        return [
-            found
-            for start in range(0, len(names), INSPECT_BATCH_SIZE)
-            for found in self._inspect_batch(kind, names[start : start + INSPECT_BATCH_SIZE])
-        ]
+        return [found for batch in batched(names, INSPECT_BATCH_SIZE) for found in self._inspect_batch(kind, batch)]
 
     def _inspect_batch(self, kind: str, names: Sequence[str]) -> Iterator[Any]:
         done = self._run((kind, "inspect", *names))

@@ -1,7 +1,7 @@
 """The program that sends one notification through Apprise, trusting the same servers as stackd's own HTTP client.
 
 Apprise accepts no TLS context. Its HTTP services use urllib3 with certifi's CAs instead of the system's, its mail service uses
-Python's default context, and on Python 3.13 both reject many private CAs. So the two functions that create their contexts are
+Python's default context, and both reject many private CAs. So the two functions that create their contexts are
 wrapped, which is why this runs outside the daemon.
 
 It reads the arguments of `_send` as a JSON object from stdin, because the URL is secret, and writes the result as JSON.

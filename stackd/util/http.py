@@ -83,10 +83,10 @@ def tls_context(ca_pem: str = "") -> ssl.SSLContext:
 
 
 def set_certificate_checks(context: ssl.SSLContext) -> None:
-    """Make a TLS context verify certificates as curl and Docker do, on every Python version.
+    """Make a TLS context verify certificates as curl and Docker do.
 
-    Python 3.13 by default rejects many private CAs, such as those made by `openssl req -x509`, and earlier versions can't trust
-    an intermediate CA alone.
+    Python by default rejects many private CAs, such as those made by `openssl req -x509`. A context that isn't from
+    `ssl.create_default_context` also can't trust an intermediate CA alone.
     """
     context.verify_flags = (context.verify_flags & ~ssl.VERIFY_X509_STRICT) | ssl.VERIFY_X509_PARTIAL_CHAIN
 

@@ -12,7 +12,7 @@ T = TypeVar("T")
 async def shielded(work: Awaitable[T]) -> T:
     """Return the result of `work`, and leave it running if the caller is cancelled.
 
-    From Python 3.14, `asyncio.shield` then logs any failure of the work as unhandled, even if other code handles it.
+    `asyncio.shield` would then log any failure of the work as unhandled, even if other code handles it.
     """
     future = asyncio.ensure_future(work)
     if not future.done():

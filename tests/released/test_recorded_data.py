@@ -109,8 +109,7 @@ def node(request: pytest.FixtureRequest) -> Iterator[ClusterNode]:
     """Yield a stopped node that has the recorded release's data directory, context file and backup."""
     with cluster_of(1, started=False) as cluster:
         with tarfile.open(RECORDED / request.param / "data.tar.gz") as tar:
-            tar.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian 12's Python 3.11.2 has no filters
-            tar.extractall(cluster[0].home)
+            tar.extractall(cluster[0].home, filter="tar")
         yield cluster[0]
 
 

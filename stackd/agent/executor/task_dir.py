@@ -223,11 +223,11 @@ def remove_tree(path: Path) -> None:
             was_locked = os.stat(name).st_mode & 0o700 != 0o700
             os.chmod(name, 0o700)
             if was_locked:  # so may be those inside it, as in the work directory of a volatile overlay
-                shutil.rmtree(name, onerror=force_remove)
+                shutil.rmtree(name, onexc=force_remove)
             else:
                 shutil.rmtree(name, ignore_errors=True)
         else:
             function(name)
 
     if path.exists():
-        shutil.rmtree(path, onerror=force_remove)
+        shutil.rmtree(path, onexc=force_remove)

@@ -30,7 +30,7 @@ DEFAULT_WAIT = "10m"
 """Default `--timeout` for rollouts: longer than almost any rollout, but shorter than a typical CI job timeout."""
 
 
-class DurationType(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
+class DurationType(click.ParamType[Duration]):
     """A duration such as `30s`, `1m30s`, `500ms` or `3d`; a bare 0 is allowed."""
 
     name = "duration"
@@ -50,7 +50,7 @@ class DurationType(click.ParamType):  # type: ignore[type-arg]  # generic only s
 DURATION = DurationType()
 
 
-class SizeType(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
+class SizeType(click.ParamType[int]):
     """A number of bytes, written as in stack files: `500m` or `1.5g`."""
 
     name = "size"

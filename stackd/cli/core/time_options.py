@@ -16,7 +16,7 @@ PastTime = Duration | datetime | time
 _TIME_OF_DAY = re.compile(r"\d\d?:\d\d.*")
 
 
-class SinceType(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
+class SinceType(click.ParamType[PastTime]):
     """A time in the past: a duration (`10m`), a time of day (`12:33`) or an RFC 3339 timestamp. Without a zone, it is UTC."""
 
     name = "time"

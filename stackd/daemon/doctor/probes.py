@@ -18,7 +18,6 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from stackd import __version__
-from stackd.agent.executor.monitor.kernel import CLONE_NEWIPC, CLONE_NEWNET, CLONE_NEWUTS, unshare
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.agent.executor.network.overlay import check_networks
 from stackd.agent.executor.process import detect_port_mode
@@ -206,7 +205,7 @@ def _probe_isolation() -> str:
 
     def attempt() -> None:
         try:
-            unshare(CLONE_NEWNET | CLONE_NEWUTS | CLONE_NEWIPC)
+            os.unshare(os.CLONE_NEWNET | os.CLONE_NEWUTS | os.CLONE_NEWIPC)
             namespace = os.open("/proc/thread-self/ns/net", os.O_RDONLY)
             try:
                 with Netlink() as netlink:

@@ -9,6 +9,7 @@ from collections import Counter as Count
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import asynccontextmanager
+from itertools import batched
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.exposition import CONTENT_TYPE_LATEST
@@ -175,9 +176,8 @@ async def scrape(metrics: Metrics, node: Supervisor) -> bytes:
 
 async def _count(rows: Iterable[object], key: Callable[..., str]) -> list[tuple[str, float]]:
     counts: Count[str] = Count()
-    present = tuple(rows)
-    for start in range(0, len(present), SLICE_ROWS):
-        counts.update(key(row) for row in present[start : start + SLICE_ROWS])
+    for batch in batched(tuple(rows), SLICE_ROWS):  # a copy, because the rows may change while this waits
+        counts.update(map(key, batch))
         await asyncio.sleep(0)
     return sorted(counts.items())
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
+from itertools import batched
 
 import msgspec
 
@@ -209,7 +210,7 @@ def _batches(draft: Draft, service_id: ServiceId, tasks: list[Task]) -> Iterator
     if fresh:
         yield fresh
     rest = [task for task in tasks if task.id not in draft.changed(Task)]
-    yield from draft.budgeted(service_id, [rest[at : at + BATCH_SIZE] for at in range(0, len(rest), BATCH_SIZE)])
+    yield from draft.budgeted(service_id, [list(batch) for batch in batched(rest, BATCH_SIZE)])
 
 
 def _assign_task(draft: Draft, service: Service, task: Task, node_id: NodeId, given: Generic, network_task: TaskId) -> Task:

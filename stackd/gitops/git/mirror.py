@@ -15,6 +15,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import batched
 from pathlib import Path
 
 from stackd.base.errors import Problem, Retry, StackdError
@@ -369,8 +370,7 @@ class BlobReader:
 
     def read_all(self, object_ids: Sequence[str]) -> Iterator[bytes]:
         """Yield the contents of several blobs in order, while git reads ahead. Raises StackdError `source.git.failed`."""
-        for begin in range(0, len(object_ids), CAT_FILE_BATCH_SIZE):
-            batch = object_ids[begin : begin + CAT_FILE_BATCH_SIZE]
+        for batch in batched(object_ids, CAT_FILE_BATCH_SIZE):
             self._request(batch)
             yield from map(self._read_response, batch)
 

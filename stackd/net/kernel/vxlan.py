@@ -12,6 +12,7 @@ import struct
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from ipaddress import IPv6Address
+from itertools import batched
 
 from stackd.net.kernel.codec import ACK, CREATE_OR_REPLACE, HEADER_BYTES, encode, nested, split_attributes
 from stackd.net.kernel.netlink import Netlink, dump_request
@@ -81,9 +82,8 @@ class VxlanNetlink(Netlink):
         removed += [_entry(*delete, ip, mac) for ip, mac in before.neighbours.items() if ip not in after.neighbours]
         added = [_entry(*replace, host, mac, is_fdb=True) for mac, host in after.hosts.items() - before.hosts.items()]
         added += [_entry(*replace, ip, mac) for ip, mac in after.neighbours.items() - before.neighbours.items()]
-        changes = removed + added
-        for first in range(0, len(changes), _BATCH_SIZE):
-            self.send_batch(b"".join(changes[first : first + _BATCH_SIZE]), ignore=(errno.ENOENT,))  # already deleted
+        for batch in batched(removed + added, _BATCH_SIZE):
+            self.send_batch(b"".join(batch), ignore=(errno.ENOENT,))  # already deleted
         return len(added)
 
 

@@ -153,7 +153,6 @@ async def _run_fault_phase(
     testbed: ChaosTestbed, recorder: Recorder, workloads: Workloads, faults: FaultInjector, until_time: float
 ) -> None:
     """Run the faults and the simulated users concurrently. The first violation cancels both."""
-    violation = None
     try:
         async with asyncio.TaskGroup() as group:
             working = [group.create_task(work) for work in workloads.coroutines()]
@@ -163,9 +162,7 @@ async def _run_fault_phase(
             for task in working:
                 task.cancel()
     except* Violation as violations:
-        violation = violations.exceptions[0]
-    if violation is not None:  # Python before 3.11.4 wraps what an `except*` clause raises in a new group
-        raise violation
+        raise violations.exceptions[0] from None
 
 
 async def _heal(testbed: ChaosTestbed, recorder: Recorder, workloads: Workloads, ignored_stack: str = FAULTY_STACK) -> None:

@@ -22,8 +22,6 @@ from stackd.base.records import decoder
 from stackd.cli.main import cli, main
 
 MAX_REQUEST_BYTES = 1 << 20
-CLONE_NEWUTS = 0x04000000
-CLONE_NEWNET = 0x40000000
 
 LATE_IMPORTS = {
     "commands": (
@@ -49,8 +47,6 @@ LATE_IMPORTS = {
 
 None of them may start a thread or gRPC, or remember the PID or the host name.
 """
-
-_LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def serve(client, kind):
@@ -106,10 +102,10 @@ def run_command(request, client, out, err, namespace):
     if request["new_session"]:
         os.setsid()
     if not os.path.samestat(os.fstat(namespace), os.stat("/proc/self/ns/net")):
-        check(_LIBC.setns(namespace, CLONE_NEWNET), "enter the network namespace")
+        os.setns(namespace, os.CLONE_NEWNET)
     os.close(namespace)
     if request["hostname"]:
-        check(_LIBC.unshare(CLONE_NEWUTS), "create a namespace for the host name")
+        os.unshare(os.CLONE_NEWUTS)
         socket.sethostname(request["hostname"])
     os.chdir(request["directory"])
     os.environ.clear()
@@ -132,11 +128,6 @@ def show_in_proc(command):
     start, end = map(int, fields[45:47])  # arg_start and arg_end in proc(5)
     line = b"\0".join(map(os.fsencode, command))
     ctypes.memmove(start, line[: end - start - 1].ljust(end - start, b"\0"), end - start)
-
-
-def check(result, action):
-    if result:
-        raise OSError(ctypes.get_errno(), f"cannot {action}")
 
 
 if __name__ == "__main__":

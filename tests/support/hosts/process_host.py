@@ -190,7 +190,7 @@ def host_resources(state_dir: Path) -> dict[str, list[str]]:
     mounts = [line for line in Path("/proc/self/mountinfo").read_text().splitlines() if str(state_dir) in line]
     commands = (command.decode(errors="replace") for command in command_lines().values())
     zygote = f"{state_dir}/tasks/---"  # the zygote runs for as long as the executor
-    helpers = (zygote, "multiprocessing.forkserver")  # from Python 3.13, the latter repeats the test's own arguments
+    helpers = (zygote, "multiprocessing.forkserver")  # the latter repeats the test's own arguments
     processes = [command for command in commands if str(state_dir) in command and not any(one in command for one in helpers)]
     digest = hashlib.sha256(os.fsencode(state_dir.resolve())).hexdigest()[:12]
     networks = [str(path) for path in apply.NAMESPACES.glob(f"{digest}/*")]

@@ -47,6 +47,7 @@ MANAGER_ONLY = {
 UNUSED_LIBRARIES = {"jsonschema", "jwt", "prometheus_client", "pyroute2.iproute", "pyroute2.ndb", "rich"}
 UNUSED_FEATURES = {
     "ruamel.yaml",
+    "html",
     "stackd.cli.wait.verdict",
     "stackd.docker_api.services",
     "stackd.security.sops.file",
@@ -73,7 +74,7 @@ def test_worker_imports_only_the_code_that_it_runs(executor: str, more: str, oth
 
 
 def test_manager_imports_optional_features_only_when_they_are_used() -> None:
-    more = "import stackd.daemon.roles.manager; assert 'html' not in sys.modules"  # an old pyroute2 imports it later
+    more = "import stackd.daemon.roles.manager"
     program = WORKER.format(executor="process", more=more)
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
     assert "stackd.manager.manager" in loaded

@@ -1,4 +1,4 @@
-"""Apprise's trust in a private CA, which would fail the strict certificate checks of Python 3.13."""
+"""Apprise's trust in a private CA, which would fail Python's strict certificate checks."""
 
 from __future__ import annotations
 

@@ -331,7 +331,7 @@ selects the daemon, so Docker's `--host` is `--add-host`, as in `docker run`.
 """
 
 
-class _ValidatedText(click.ParamType):  # type: ignore[type-arg]  # generic only since click 8.4
+class _ValidatedText(click.ParamType[str]):
     """A click parameter type that validates a value with a parser, but keeps it as a string."""
 
     name = "text"

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from itertools import batched
 from typing import Generic, Protocol, Self, TypeVar
 
 R_co = TypeVar("R_co", covariant=True)
@@ -175,7 +176,7 @@ class SortedKeys:
             return
         moved = {(before, key): (after, key) for before, after, key in moves}
         ordered = sorted(moved.get(one, one) for one in self)
-        self._blocks = [tuple(ordered[at : at + self.BLOCK]) for at in range(0, len(ordered), self.BLOCK)]
+        self._blocks = list(batched(ordered, self.BLOCK))
 
     def _block_of(self, one: Position) -> int:
         """Return the index of the block of the sorted set in which the element `one` belongs: the first that does not end
