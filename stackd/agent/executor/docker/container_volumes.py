@@ -10,6 +10,7 @@ from pathlib import Path
 
 from stackd.agent.executor.base import TaskContext
 from stackd.agent.executor.docker.container import TaskContainer
+from stackd.agent.executor.docker.engine.records import ContainerInfo
 from stackd.agent.executor.docker.host import DockerHost
 from stackd.agent.executor.lifecycle import is_anonymous, kept_volume, make_way, may_keep_volumes
 from stackd.engine.state.volumes.persistent_volumes import kept_volume_name
@@ -76,7 +77,11 @@ class ContainerVolumes:
             container = await self._container.find()
             if container is None:
                 return {}
-            mounts = self._context.spec.container.mounts
-            named = {posixpath.normpath(mount.target) for mount in mounts if not is_anonymous(mount)}
-            self._known = (container.id, {target: name for target, name in container.volumes if target not in named})
+            self.learn_from(container)
         return self._known[1]
+
+    def learn_from(self, container: ContainerInfo) -> None:
+        """Take the volumes from inspect data that is at hand, which saves a request."""
+        mounts = self._context.spec.container.mounts
+        named = {posixpath.normpath(mount.target) for mount in mounts if not is_anonymous(mount)}
+        self._known = (container.id, {target: name for target, name in container.volumes if target not in named})
