@@ -22,6 +22,9 @@ def run_up(options: UpOptions, observer: Observer | None = None) -> int:
     Tasks keep running after a signal. Raises StackdError, without changing anything, if the node can't start. `stackd daemon`
     calls this with `options.waits` set.
     """
+    from stackd.daemon.function_annotations import free_function_annotations
+
+    free_function_annotations()  # before the large imports
     from stackd.daemon.main import run_node
 
     return run_node(options, observer)
