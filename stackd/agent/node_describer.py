@@ -18,7 +18,7 @@ from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.api.agent.images import COLLECTS_IMAGES_FEATURE
 from stackd.api.agent.layers import KEEPS_LAYERS_FEATURE, LOOKS_ON_REQUEST_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE
-from stackd.backup.restic import is_installed
+from stackd.backup.programs import is_installed
 from stackd.base import previous_release
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId

@@ -11,7 +11,6 @@ import asyncio
 import os
 import re
 import shlex
-import shutil
 import signal
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -26,6 +25,7 @@ from typing import Any
 import msgspec
 
 from stackd.backup.activity import Activity
+from stackd.backup.programs import RESTIC, SETPRIV, is_installed
 from stackd.backup.repository import PASSWORD, Repository, parse_sftp_location
 from stackd.backup.restic_errors import EXIT_UNREADABLE_FILES, convert_error, failure, is_access_denied, retry_reason
 from stackd.backup.snapshots import Snapshot, short_id
@@ -35,8 +35,6 @@ from stackd.base.time import SECOND, Instant
 from stackd.util import oom_score
 from stackd.util.syscalls import memfd_create
 
-RESTIC = "restic"
-_SETPRIV = "setpriv"
 _LOW_PRIORITY = ("nice", "-n", "10")
 _LOW_MEMORY_ENV = {"GOMAXPROCS": "1", "GOGC": "20"}
 """Go runtime settings that halve restic's memory use at a small cost in time, to favour the node's workloads."""
@@ -84,13 +82,6 @@ class SnapshotResult(Record):
     size_bytes: int
     added_bytes: int
     changed: bool
-
-
-def is_installed() -> bool:
-    """Return True if this host has the programs needed for backups: restic, and setpriv, which makes restic exit with the
-    daemon.
-    """
-    return all(map(shutil.which, (RESTIC, _SETPRIV)))
 
 
 class Restic:
@@ -398,7 +389,7 @@ def _exit_with_parent() -> tuple[str, ...]:
         # The program holds the read ends of its own output pipes, or SIGPIPE would kill it at its first message about SIGINT.
         'exec "$@" 3</proc/self/fd/1 4</proc/self/fd/2',
     )
-    return (_SETPRIV, "--pdeathsig", "INT", "--", "/bin/sh", "-c", "; ".join(script), "sh")
+    return (SETPRIV, "--pdeathsig", "INT", "--", "/bin/sh", "-c", "; ".join(script), "sh")
 
 
 async def _read_output(

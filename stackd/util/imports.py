@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
+from collections.abc import Awaitable, Callable
 from importlib import import_module
 from importlib.util import find_spec, module_from_spec
 
@@ -14,9 +15,11 @@ threads that import them at once can get half-initialized modules.
 """
 
 
-async def import_in_thread(*modules: str) -> None:
+async def import_in_thread(*modules: str, off_loop: Callable[..., Awaitable[object]] = asyncio.to_thread) -> None:
     """Import modules without blocking the event loop, so that a later `import` statement finds them loaded."""
-    await asyncio.to_thread(import_serially, *modules)
+    is_loaded = all(name in sys.modules for name in modules)
+    if not is_loaded or IMPORT_LOCK.locked():  # a module is listed from the start of its import
+        await off_loop(import_serially, *modules)
 
 
 def import_serially(*modules: str) -> None:

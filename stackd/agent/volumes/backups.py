@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -31,12 +31,14 @@ from stackd.agent.volumes.command_output import OutputTail, output_mask
 from stackd.agent.volumes.host_folders import RESTORE_LEFTOVERS, HostFolder, refusal
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.api.agent.volumes import BackUp, BackupResult, Restore
-from stackd.backup.restic import Restic, SnapshotResult
 from stackd.backup.snapshots import CONSISTENT_TAG, NODE_TAG_PREFIX
 from stackd.base.errors import Retry, StackdError
 from stackd.base.time import SECOND, Duration
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.volumes.persistent_volumes import is_folder
+
+if TYPE_CHECKING:
+    from stackd.backup.restic import Restic, SnapshotResult
 
 log = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ import asyncio
 import logging
 import time
 from pathlib import Path
-from typing import assert_never
+from typing import TYPE_CHECKING, assert_never
 from zoneinfo import ZoneInfo
 
 from stackd.agent.volumes.backups import VolumeBackupRunner
@@ -28,10 +28,13 @@ from stackd.api.agent.volumes import (
 )
 from stackd.api.rpc.stream import Stream
 from stackd.backup.pointers import volume_of
-from stackd.backup.restic import Restic
 from stackd.backup.snapshots import Snapshot, select_expired_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.time import Duration, Instant
+from stackd.util.imports import import_in_thread
+
+if TYPE_CHECKING:
+    from stackd.backup.restic import Restic
 
 log = logging.getLogger(__name__)
 
@@ -86,6 +89,9 @@ class VolumeRequestHandler:
         def report_progress(step: str, *, stops: bool = False) -> None:
             progress = VolumeReport(number=number, step=step, stops=stops)
             self._group.create_task(self._stream.send(progress), name="volume progress report")
+
+        await import_in_thread("stackd.backup.restic")
+        from stackd.backup.restic import Restic
 
         number, work = request.number, request.work
         assert request.repository is not None

@@ -9,8 +9,8 @@ from __future__ import annotations
 import logging
 import tempfile
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from stackd.backup.restic import Restic, SnapshotResult
 from stackd.backup.snapshots import CONSISTENT_TAG, Snapshot, select_expired_snapshots
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
@@ -29,6 +29,10 @@ from stackd.manager.volumes.backup_policy import is_prune_due, next_due, schedul
 from stackd.manager.volumes.backups import VolumeBackups
 from stackd.manager.volumes.histories import state_history
 from stackd.spec.stack import BackupSettings, Keep
+from stackd.util.imports import import_in_thread
+
+if TYPE_CHECKING:
+    from stackd.backup.restic import SnapshotResult
 
 log = logging.getLogger(__name__)
 
@@ -70,6 +74,9 @@ class ClusterBackupScheduler:
             await self._record_result(cluster.backup, None, text)
 
     async def _back_up(self, settings: BackupSettings) -> SnapshotResult:
+        await import_in_thread("stackd.backup.restic")
+        from stackd.backup.restic import Restic
+
         target = self._targets.target(settings.to)
         repository = self._targets.unseal(target)
         with tempfile.TemporaryDirectory(prefix="stackd-backup-") as directory, Restic(repository, None) as restic:

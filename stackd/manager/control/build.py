@@ -147,7 +147,7 @@ class Control(DaemonHandlers):
             BuilderHandlers(view, session_of, builds, sources.sources_in_grace),
             RegistryHandlers(view, execute, sealer),
             NotificationHandlers(view, execute, sealer, off_loop),
-            DockerApiHandlers(writer, identity.node_id, gate.execute, objects, tags),
+            DockerApiHandlers(writer, identity.node_id, gate.execute, objects, tags, off_loop),
             NetworkHandlers(view, session_of),
             NewHostHandlers(view, session_of),
             execs,

@@ -35,13 +35,14 @@ from stackd.http.messages import HttpError
 from stackd.manager.auth.limited_state import LimitedStates
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.core.faults import Work
-from stackd.manager.core.interfaces import Execute
+from stackd.manager.core.interfaces import Execute, OffLoop
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.views.contained import AREA
 from stackd.spec.docker.body import Body
 from stackd.spec.syntax import shorthand
+from stackd.util.imports import import_in_thread
 
 if TYPE_CHECKING:
     from stackd.docker_api.service_cache import ServiceListCache
@@ -56,7 +57,9 @@ class DockerApiHandlers:
     this manager's node.
     """
 
-    def __init__(self, writer: Writer, node_id: NodeId, command: Execute, objects: ObjectHandlers, tags: TagResolver) -> None:
+    def __init__(
+        self, writer: Writer, node_id: NodeId, command: Execute, objects: ObjectHandlers, tags: TagResolver, off_loop: OffLoop
+    ) -> None:
         """Create the Docker API handlers. `command` submits state changes, `objects` creates configs and secrets, and `tags`
         resolves image tags.
         """
@@ -64,6 +67,7 @@ class DockerApiHandlers:
         self._node_id = node_id
         self._command = command
         self._tags = tags
+        self._off_loop = off_loop
         self._objects = objects
         self._events = DockerEventLog(self._view)
         self._service_cache: ServiceListCache | None = None
@@ -81,6 +85,7 @@ class DockerApiHandlers:
 
     @handles(READ_DOCKER)
     async def read(self, request: DockerRequest, caller: Caller) -> DockerResponse:
+        await import_in_thread("stackd.docker_api.get_routes", "stackd.docker_api.service_cache", off_loop=self._off_loop)
         from stackd.docker_api.get_routes import read
         from stackd.docker_api.service_cache import ServiceListCache
 
@@ -113,6 +118,7 @@ class DockerApiHandlers:
 
     @handles(WRITE_DOCKER)
     async def write(self, request: DockerRequest, caller: Caller) -> DockerResponse:
+        await import_in_thread("stackd.manager.control.docker_api_writes", off_loop=self._off_loop)
         try:
             return await self._writes.handle(request, caller)
         except HttpError as error:

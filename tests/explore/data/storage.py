@@ -43,7 +43,7 @@ class MemoryTarget:
             "tests.support.simulator.executor.FakeVolumes.volume_folder": _volume_folder,
             "stackd.agent.tasks.volume_inventory.write_writers": lambda *_: None,  # the agent's saved state has them too
             "stackd.agent.node_describer.is_installed": lambda: True,
-            "stackd.agent.volumes.requests.Restic": lambda *_: nullcontext(self),
+            "stackd.backup.restic.Restic": lambda *_: nullcontext(self),
             "stackd.agent.volumes.requests.time": SimpleNamespace(time_ns=self._clock.now),
             "stackd.agent.volumes.backups._restore_into": MemoryTarget._restore_into,
             "stackd.agent.volumes.backups._exchange": _exchange,

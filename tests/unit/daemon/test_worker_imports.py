@@ -24,6 +24,17 @@ for kind in "RTM_GETLINK RTM_GETADDR RTM_GETROUTE RTM_GETNEIGH RTM_GETRULE IPCTN
 print(*sys.modules)
 """
 FIRST_START = "import stackd.daemon.doctor.checks, stackd.daemon.doctor.probes"
+IDLE_MANAGER = """
+import asyncio, pathlib, tempfile
+from stackd.daemon import UpOptions
+
+async def idle(folder):
+    async with stackd.daemon.main.Node(UpOptions(data_dir=pathlib.Path(folder), executor="process")).running():
+        await asyncio.sleep(1)  # each controller makes its first pass
+
+with tempfile.TemporaryDirectory() as folder:
+    asyncio.run(idle(folder))
+"""
 
 MANAGER_ONLY = {
     "pysyncobj",
@@ -48,8 +59,15 @@ UNUSED_LIBRARIES = {"jsonschema", "jwt", "prometheus_client", "pyroute2.iproute"
 UNUSED_FEATURES = {
     "ruamel.yaml",
     "html",
+    "stackd.agent.builds.builder",
+    "stackd.backup.restic",
     "stackd.cli.wait.verdict",
+    "stackd.daemon.docker_api.router",
+    "stackd.docker_api.get_routes",
     "stackd.docker_api.services",
+    "stackd.ingress.acme_client",
+    "stackd.manager.builds.remote_build",
+    "stackd.manager.control.docker_api_writes",
     "stackd.security.sops.file",
     "stackd.spec.assemble",
     "stackd.spec.resolve.stack",
@@ -73,10 +91,9 @@ def test_worker_imports_only_the_code_that_it_runs(executor: str, more: str, oth
     assert (MANAGER_ONLY | UNUSED_LIBRARIES | other_executor).intersection(loaded) == set()
 
 
-def test_manager_imports_optional_features_only_when_they_are_used() -> None:
-    more = "import stackd.daemon.roles.manager"
-    program = WORKER.format(executor="process", more=more)
-    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+def test_idle_manager_has_not_imported_optional_features() -> None:
+    program = WORKER.format(executor="process", more=IDLE_MANAGER)
+    loaded = subprocess.run([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True, check=True).stdout.split()
     assert "stackd.manager.manager" in loaded
     assert (UNUSED_FEATURES | UNUSED_LIBRARIES).intersection(loaded) == set()
 

@@ -16,7 +16,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from stackd.base.time import DAY, SECOND, Instant
-from stackd.ingress.acme import AcmeClient, AcmeError, ari_certificate_id, new_key
+from stackd.ingress.acme import AcmeError, new_key
+from stackd.ingress.acme_client import AcmeClient, ari_certificate_id
 from stackd.manager.ingress.acme_orders import renewal_time
 from stackd.security import internal_ca
 
