@@ -95,7 +95,7 @@ def test_getting_python_replaces_no_other_installation(tmp_path):
 @pytest.mark.long
 def test_downloaded_python_is_chosen_and_can_create_an_environment(tmp_path):
     variables = os.environ | {"HOME": str(tmp_path), "PATH": "/usr/bin:/bin"}
-    script = f'packaging/get-python.sh; packaging/check-python.sh "$(packaging/find-python.sh)"; ~/.local/bin/{COMMAND} -m venv ~/venv'
+    script = 'packaging/get-python.sh; "$(packaging/find-python.sh)" -m venv ~/venv'
     subprocess.run(["sh", "-ec", script], cwd=ROOT, env=variables, check=True)
     assert (tmp_path / "venv/lib" / COMMAND / "site-packages/pip").is_dir()
 
