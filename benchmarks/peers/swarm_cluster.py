@@ -90,7 +90,7 @@ class Swarm:
         self._round += 1
         try:
             client.create_config(f"write{self._round}", b"x")
-        except (APIError, RequestException):
+        except APIError, RequestException:
             return False
         return True
 
@@ -134,7 +134,7 @@ class Swarm:
     def _nodes(self, via: int) -> list[Any]:
         try:
             nodes: list[Any] = self._engines.clients[via].nodes()
-        except (APIError, RequestException):
+        except APIError, RequestException:
             return []
         return nodes
 

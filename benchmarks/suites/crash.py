@@ -155,5 +155,5 @@ def ask_for_run(address: str, port: int) -> bytes:
             connection.request("GET", "/run")
             response = connection.getresponse()
             return response.read() if response.status == 200 else b""
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return b""

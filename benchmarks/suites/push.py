@@ -47,7 +47,7 @@ def _answers(connection: http.client.HTTPConnection, line: str) -> bool:
     try:
         connection.request("GET", "/", headers={"Host": "shop.test"})
         return connection.getresponse().read() == line.encode()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         connection.close()
         return False
 

@@ -71,7 +71,7 @@ def cpu_seconds(pid: int) -> float:
     """Return the CPU time of a process and its descendants, both running and ended."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0.0
     own = sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
     return own + sum(map(cpu_seconds, _children(pid)))

@@ -32,7 +32,7 @@ class PortSession:
             raise StackdError("agent.command.failed", message) from error
         return cls(*await asyncio.open_connection(sock=connection))
 
-    async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
+    async def output(self) -> AsyncGenerator[tuple[str, bytes]]:
         with suppress(ConnectionError):
             while data := await self._reader.read(_CHUNK):
                 yield "stdout", data

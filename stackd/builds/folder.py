@@ -99,7 +99,7 @@ class BuildFolder:
     def _read_index(self) -> list[_Written]:
         try:
             return _decode_index((self._path / _INDEX).read_bytes())  # type: ignore[no-any-return]
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return []
 
     def _remove_unknown(self, known: dict[str, _Written]) -> None:

@@ -72,5 +72,5 @@ def repositories_at(url: str) -> set[str]:
 def _resolves(host: str) -> bool:
     try:
         return bool(socket.getaddrinfo(host, None))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return False

@@ -109,7 +109,7 @@ class Resolver:
         try:
             members = self._daemon.call(SERVICES, ListRequest(stack=name)).items
             namesakes = self._daemon.call(SERVICES, ListRequest(names=(name,))).items
-        except (NotFound, Refused):  # the stack is gone, or the caller may see only some services
+        except NotFound, Refused:  # the stack is gone, or the caller may see only some services
             return []
         return [] if any(name in (one.name, one.id) for one in namesakes) else _stack_among(members, name)
 

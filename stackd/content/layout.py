@@ -83,7 +83,7 @@ def split_archive(archive: BinaryIO) -> Layout | None:
     try:
         with tarfile.open(fileobj=archive, mode="r:") as tar:
             files = [file for file in tar if file.isreg() and not file.issparse() and file.size >= MIN_LAYER_BYTES]
-    except (tarfile.TarError, ValueError, OverflowError):  # the manager says what is wrong with it
+    except tarfile.TarError, ValueError, OverflowError:  # the manager says what is wrong with it
         return None
     if not files or size - sum(file.size for file in files) > MAX_LAYOUT_BYTES // 2:
         return None

@@ -67,7 +67,7 @@ def check_upload(archive: Path, stack: str) -> None:
         with tarfile.open(archive, mode="r:") as entries:
             is_own = entries.pax_headers.get(_STACK_HEADER) == stack
             flaw = _first_flaw(entries) if is_own else "they were not uploaded for this stack"
-    except (tarfile.TarError, ValueError, OverflowError):  # the last two for numbers in PAX headers
+    except tarfile.TarError, ValueError, OverflowError:  # the last two for numbers in PAX headers
         flaw = "they are not a valid archive"
     if flaw:
         raise Refused("deploy.mount.content", f"{stack} cannot mount the uploaded files: {flaw}", hint="run `stackd apply`")

@@ -85,7 +85,7 @@ class EngineProxy:
         major, _, minor = ((await self.version()).get("MinAPIVersion") or "1.24").partition(".")
         return int(major), int(minor)
 
-    async def lines(self, target: str) -> AsyncGenerator[bytes, None]:
+    async def lines(self, target: str) -> AsyncGenerator[bytes]:
         """Yield the lines of a streaming response. Raises Unavailable."""
         with self._translate_errors():
             reader, writer = await send_request(self.address, "GET", target)

@@ -119,7 +119,7 @@ def _pattern(text: str) -> re.Pattern[str] | None:
     try:
         with warnings.catch_warnings(action="ignore"):  # about syntax that later Python versions may read differently
             return re.compile(text)
-    except (re.error, OverflowError):
+    except re.error, OverflowError:
         return None
 
 

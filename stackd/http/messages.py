@@ -80,7 +80,7 @@ class Response:
     """
 
     status: int = 200
-    body: bytes | AsyncGenerator[bytes, None] = b""
+    body: bytes | AsyncGenerator[bytes] = b""
     headers: Mapping[str, str] = field(default_factory=dict)
 
 

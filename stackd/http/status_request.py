@@ -20,7 +20,7 @@ async def get_status(reader: asyncio.StreamReader, writer: asyncio.StreamWriter,
     for _ in range(_MESSAGES_MAX):
         try:
             line = await reader.readuntil()
-        except (EOFError, asyncio.LimitOverrunError):
+        except EOFError, asyncio.LimitOverrunError:
             break
         found = _STATUS_LINE.match(line)
         if found is not None and int(found[1]) in _FINAL_STATUSES:

@@ -259,7 +259,7 @@ class ImageArchive:
         member = self._members.get(os.path.normpath(name))
         try:
             file = self._tar.extractfile(member) if member is not None else None
-        except (KeyError, RecursionError):
+        except KeyError, RecursionError:
             file = None  # dangling or circular link
         if file is None:
             raise _invalid_archive(f"{name} is missing")

@@ -68,7 +68,7 @@ def _read_config(path: Path) -> _DaemonConfig:
         for url in config.registry_mirrors or ():
             if (parts := urlsplit(url)).scheme not in ("http", "https") or not parts.hostname or "@" in parts.netloc:
                 raise ValueError("each of registry-mirrors must be an http or https URL without credentials")
-    except (FileNotFoundError, NotADirectoryError, PermissionError):  # the system's file may be for root only
+    except FileNotFoundError, NotADirectoryError, PermissionError:  # the system's file may be for root only
         return _DaemonConfig()
     except (OSError, ValueError, msgspec.DecodeError) as error:
         raise StackdError("image.registry.config", f"cannot read {path}: {error}", hint="correct the file") from error

@@ -55,7 +55,7 @@ class _LayoutWriter:
             "schemaVersion": 2,
             "mediaType": _MANIFEST,
             "config": self._add_blob(io.BytesIO(config), _CONFIG),
-            "layers": list(map(self._add_layer, saved.layers, diff_ids)),
+            "layers": list(map(self._add_layer, saved.layers, diff_ids, strict=False)),
         }
         entry = self._add_blob(_json_file(manifest), _MANIFEST)
         if not saved.repo_tags:

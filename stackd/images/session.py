@@ -199,6 +199,6 @@ def _reason_in(http_error: urllib.error.HTTPError) -> str:
     """Return the message in a registry's error response as one printable line, or "" if it has none."""
     try:
         message = str(json.loads(http_error.read(_MAX_JSON_BYTES))["errors"][0]["message"])
-    except (OSError, http.client.HTTPException, ValueError, LookupError, TypeError):
+    except OSError, http.client.HTTPException, ValueError, LookupError, TypeError:
         return ""
     return "".join(filter(str.isprintable, " ".join(message.split())))[:_MAX_REASON_LENGTH]

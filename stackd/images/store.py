@@ -383,7 +383,7 @@ def _read_claim(file: Path) -> ImageClaim | None:
     """
     try:
         claim: ImageClaim = _decode_claim(file.read_bytes())
-    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
+    except FileNotFoundError, NotADirectoryError, msgspec.DecodeError:
         return None
     return claim
 

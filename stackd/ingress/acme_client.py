@@ -234,7 +234,7 @@ def _order(url: str, body: dict[str, Any]) -> Order:
 def _convert_http_error(error: urllib.error.HTTPError) -> AcmeError:
     try:
         problem = json.loads(error.read(MAX_RESPONSE_BYTES))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         problem = None
     if not isinstance(problem, dict):
         problem = {}

@@ -98,6 +98,6 @@ def _query(server: str, name: str, kind: str) -> list[DnsRecord] | None:
     try:
         query = dns.message.make_query(name, kind, use_edns=0)
         response, _ = dns.query.udp_with_fallback(query, server, QUERY_TIMEOUT_SECONDS, ignore_unexpected=True)
-    except (OSError, EOFError, ValueError, dns.exception.DNSException):
+    except OSError, EOFError, ValueError, dns.exception.DNSException:
         return None
     return [DnsRecord(records.rdtype.name, one.to_text()) for records in response.answer for one in records]

@@ -125,7 +125,7 @@ def _serves_http_challenge(host: str, address: str, token: str, key_authorizatio
     try:
         connection.request("GET", f"{PATH}{token}", headers={"Host": host})
         return connection.getresponse().read(_MAX_RESPONSE_BYTES).strip() == key_authorization.encode()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
     finally:
         connection.close()

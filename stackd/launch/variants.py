@@ -170,5 +170,5 @@ def _package_scripts(application: Application, service: Service) -> dict[str, st
     try:
         scripts = json.loads(application.repository.text(joined(service.build.context, "package.json")))["scripts"]
         return {name: str(script) for name, script in scripts.items()}
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         return {}

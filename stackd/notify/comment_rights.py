@@ -34,7 +34,7 @@ def may_comment(api: RepositoryApi, ca_pem: str = "") -> bool | None:
         if api.forge is Forge.GITLAB:
             return _ask_gitlab(api, ca_pem)
         return _ask_gitea(api, ca_pem)
-    except (StackdError, msgspec.MsgspecError):
+    except StackdError, msgspec.MsgspecError:
         return None
 
 

@@ -141,7 +141,7 @@ def _reason(http_error: urllib.error.HTTPError) -> str:
     """Return ": " and the `message` or `error` field of a JSON error response, or "" if it has neither."""
     try:
         document = json.loads(http_error.read(MAX_RESPONSE_BYTES))
-    except (OSError, ValueError, http.client.HTTPException):
+    except OSError, ValueError, http.client.HTTPException:
         return ""
     found = (document.get("message") or document.get("error")) if isinstance(document, dict) else None
     return f": {' '.join(str(found).split())[:200]}" if found else ""

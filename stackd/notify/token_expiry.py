@@ -45,7 +45,7 @@ def read_expiry(api: RepositoryApi, ca_pem: str = "") -> datetime | None:
         root = api.url.rpartition("/projects/")[0]
         request = PostRequest(f"{root}/personal_access_tokens/self", {}, api.headers, "GET")  # open to every scope
         day = msgspec.json.decode(exchange(request, ca_pem, _MAX_TOKEN_BYTES).body, type=_GitLabToken).expires_at
-    except (ValueError, msgspec.MsgspecError):
+    except ValueError, msgspec.MsgspecError:
         raise StackdError("news.refused", "cannot read the token's expiry in the response of the git hosting service") from None
     return datetime.combine(day, time.min, UTC) if day is not None else None
 

@@ -99,7 +99,7 @@ class Resolver:
         try:
             infos = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
             found = [Address(int(family), str(sockaddr[0]), port) for family, _, _, _, sockaddr in infos]
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             found = []
         self._done.append((address, found))
         self._on_done()

@@ -303,7 +303,7 @@ def _is_root(certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(certificate)
         return bool(certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca)
-    except (InvalidSignature, ValueError, TypeError, x509.ExtensionNotFound):
+    except InvalidSignature, ValueError, TypeError, x509.ExtensionNotFound:
         return False
 
 

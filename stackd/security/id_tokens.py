@@ -90,7 +90,7 @@ def verify_token(token: str, keys: Sequence[JsonWebKey], binding: OidcBinding, a
         except tuple(_CLAIM_OF_ERROR) as error:
             name = _CLAIM_OF_ERROR[type(error)]
             raise _mismatch(claims, name, expected.get(name)) from error
-        except (jwt.PyJWTError, ValueError, TypeError, OverflowError):
+        except jwt.PyJWTError, ValueError, TypeError, OverflowError:
             continue
         if int(claims["exp"]) <= time.time():
             raise _mismatch(claims, "exp", None)

@@ -29,7 +29,7 @@ def build_commit(root: Path = _ROOT) -> str:
     git = ("git", "--no-optional-locks", "status", "--porcelain=v2", "--branch", "--untracked-files=no")
     try:
         status = subprocess.run(git, cwd=root, capture_output=True, timeout=_GIT_SECONDS, check=True).stdout
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     head = re.match(rb"# branch\.oid ([0-9a-f]+)", status)
     is_dirty = any(not line.startswith(b"#") for line in status.splitlines())

@@ -101,7 +101,7 @@ def retry_after_seconds(header: str) -> int:
     """Parse a `Retry-After` header, which holds seconds or a date. Return 0 if it is empty or invalid, and at most a week."""
     try:
         seconds = int(header) if header.isdecimal() else email.utils.parsedate_to_datetime(header).timestamp() - time.time()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
     return round(min(max(seconds, 0), _MAX_RETRY_AFTER_SECONDS))
 

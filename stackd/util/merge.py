@@ -11,7 +11,7 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-Blocks = AsyncGenerator[Sequence[tuple[int, T]], None]
+Blocks = AsyncGenerator[Sequence[tuple[int, T]]]
 """A stream of blocks of items, each with its time. Blocks may be empty."""
 
 BATCH_ITEMS = 512
@@ -21,7 +21,7 @@ BATCH_BYTES = 1 << 18
 _time = itemgetter(0)
 
 
-async def merge_by_time(streams: Sequence[tuple[int, Blocks[T]]]) -> AsyncGenerator[list[tuple[int, T]], None]:
+async def merge_by_time(streams: Sequence[tuple[int, Blocks[T]]]) -> AsyncGenerator[list[tuple[int, T]]]:
     """Yield the items of all streams in time order, in lists of up to BATCH_ITEMS, and close the streams.
 
     Each stream comes with the time of its first item, or 0 if that is unknown. It isn't started before the merge reaches that

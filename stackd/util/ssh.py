@@ -34,7 +34,7 @@ def read_settings(destination: str) -> dict[str, str]:
     command = ["ssh", "-G", "--", destination]
     try:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=True, timeout=_SETTINGS_SECONDS)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return {}
     return dict(line.partition(" ")[::2] for line in done.stdout.decode(errors="replace").splitlines())
 

@@ -99,7 +99,7 @@ class _StreamReader:
         if not self._closed:
             try:
                 asyncio.run_coroutine_threadsafe(self.queue.put(item), self._loop).result()
-            except (RuntimeError, asyncio.CancelledError):
+            except RuntimeError, asyncio.CancelledError:
                 self._closed = True  # the event loop has stopped
 
     def close(self) -> None:

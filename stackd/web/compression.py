@@ -39,7 +39,7 @@ def _compress_bytes(body: bytes) -> bytes:
     return gzip.compress(body, LEVEL, mtime=0)
 
 
-async def _compress_stream(chunks: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+async def _compress_stream(chunks: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
     compressor = zlib.compressobj(LEVEL, wbits=_GZIP)
     async with aclosing(chunks):
         async for chunk in chunks:

@@ -52,7 +52,7 @@ def _fork(work):
     try:
         work()
         os._exit(0)
-    except (KeyboardInterrupt, BrokenPipeError, ChildProcessError):
+    except KeyboardInterrupt, BrokenPipeError, ChildProcessError:
         pass  # the search was ended, or the cause has been printed
     except BaseException:
         traceback.print_exc()

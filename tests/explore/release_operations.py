@@ -99,7 +99,7 @@ async def commit_staging_overlay(run):
 async def _is_reverted(run, stack):
     try:
         return (await run.world.call(PREVIEW_STACK_ROLLBACK, RollbackStackRequest(stack=stack))).is_reverted
-    except (NotFound, Refused):
+    except NotFound, Refused:
         return False
 
 

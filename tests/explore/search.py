@@ -230,7 +230,7 @@ class _Walk:
             except NotApplicable:
                 if len(self._run.violations) == known:
                     return
-            except (ChildProcessError, BrokenPipeError):
+            except ChildProcessError, BrokenPipeError:
                 raise
             except Exception as error:
                 self._run.violations |= violation_for(error)

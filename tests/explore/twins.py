@@ -102,7 +102,7 @@ def _compare_all(shape, chosen, seed, report):
                 continue_from(steps)
         except NotApplicable:
             pass
-        except (ChildProcessError, BrokenPipeError):
+        except ChildProcessError, BrokenPipeError:
             raise
         except Exception as error:
             report(Result.of(shape, steps, violation_for(error)))

@@ -195,7 +195,7 @@ def swarm_service(random):
     """Check that an accepted service spec can be sent back as it is returned."""
     try:
         parsed = parse_service_spec(VIEW, decode_json_object(json.dumps(odd_json(random, WEB)).encode()))
-    except (HttpError, StackdError):
+    except HttpError, StackdError:
         return False
     returned = as_swarm_stores(shown(parsed), parsed.sent)
     assert parse_service_spec(VIEW, with_defaults(returned)).spec == parsed.spec

@@ -71,7 +71,7 @@ def _failure(play_round: Callable[[int], object], seed: int) -> str:
     signal.setitimer(signal.ITIMER_PROF, ROUND_CPU_SECONDS)
     try:
         play_round(seed)
-    except (Exception, KeyboardInterrupt):
+    except Exception, KeyboardInterrupt:
         return traceback.format_exc()
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)

@@ -180,7 +180,7 @@ class Guest:
         try:
             pid = int((self.directory / "pid").read_text())
             return pid if bytes(self.directory) in Path(f"/proc/{pid}/cmdline").read_bytes() else None
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     def _ssh(self, *arguments: str) -> tuple[str, ...]:

@@ -144,7 +144,7 @@ class NodeBuild:
             self._error = error
             self._enter(BuildPhase.FAILED)
             return self._report()
-        except (ValueError, OSError):
+        except ValueError, OSError:
             if self.is_ended:  # its files were closed meanwhile
                 return BuildReport()
             raise

@@ -43,7 +43,7 @@ class ExecSession(Protocol):
     (`api.agent.task_request`).
     """
 
-    def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
+    def output(self) -> AsyncGenerator[tuple[str, bytes]]:
         """Yield (stream name, data) pairs until all output streams are closed."""
         ...
 

@@ -16,7 +16,7 @@ from stackd.util.subprocesses import reap
 _SCRIPT = str(Path(monitor.__file__).with_name("archive.py"))
 _CHUNK = 64 * 1024
 
-ResponseChunks = AsyncGenerator[tuple[str, bytes], None]
+ResponseChunks = AsyncGenerator[tuple[str, bytes]]
 
 
 class LocalResponse:

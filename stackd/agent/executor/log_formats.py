@@ -94,7 +94,7 @@ def _join_split_lines(entries: Iterable[_Entry], unfinished: dict[str, _Entry]) 
 def _decode(chunk: bytes) -> list[_Entry]:
     try:
         return _json.decode_lines(chunk)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         rows = chunk.splitlines()
         return [entry for row in rows for entry in _decode(row)] if len(rows) > 1 else []
 

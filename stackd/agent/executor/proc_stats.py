@@ -64,7 +64,7 @@ def is_idle(pid: int) -> bool:
                 if (thread / "stat").read_bytes().rpartition(b")")[2].split()[0] in (b"R", b"D"):
                     return False
                 processes += (thread / "children").read_text().split()
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return False  # one has just ended
     return True
 

@@ -123,7 +123,7 @@ class TaskDirectory:
         """Read the saved addresses, ports and DNS names of the task, or return None if its setup never finished."""
         try:
             record: TaskRecord = _decode_record((self.path / "record").read_bytes())
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
         return record
 
@@ -136,7 +136,7 @@ class TaskDirectory:
             known = (self.path / "monitor").read_text()
             pid = int(known.split()[0])
             return pid if process_identity(pid) == known else 0
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             return 0
 
     def started(self) -> bool:
@@ -169,7 +169,7 @@ class TaskDirectory:
                 cause=fields.get("error", ""),
                 is_interrupted=fields.get("interrupted") == "1",
             )
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return exit_of(KILLED_CODE, at=Instant(0), cause="the file with the task's exit status is corrupt")
 
     def write_lost(self, at: Instant) -> ExitStatus:
@@ -188,7 +188,7 @@ class TaskDirectory:
     def _has_host_rebooted(self) -> bool:
         try:
             return not (self.path / "monitor").read_text().endswith(boot_id())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
     def monitor_error(self) -> str:

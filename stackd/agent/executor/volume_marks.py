@@ -59,7 +59,7 @@ def inspect_folder(name: str, folder: Path) -> FoundCopy:
 def _read_writers(folder: Path) -> LastWriters | None:
     try:
         writers = msgspec.json.decode(folder.with_name(_WRITERS).read_bytes(), type=LastWriters)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return None
     return writers if 0 <= writers.at < INT64_MAX else None
 

@@ -230,5 +230,5 @@ def _measure(directory: Path) -> StoredLog:
 def _names_in(directory: Path) -> list[str]:
     try:
         return os.listdir(directory)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []

@@ -22,7 +22,7 @@ STEP_SECONDS = 0.1
 _MTIME_LAG = 2 * SECOND
 """Maximum lag of a file's modification time behind its last line. File systems round that time."""
 
-Scan = Generator[Sequence[LogLine], None, None]
+Scan = Generator[Sequence[LogLine]]
 
 
 def scan(files: LogFiles, matcher: LineMatcher, tail: int = -1) -> Scan:

@@ -74,7 +74,7 @@ class NodeLogs:
             async for block in blocks:
                 yield block
 
-    async def look_up(self, request: LogLookup) -> AsyncGenerator[LogResults, None]:
+    async def look_up(self, request: LogLookup) -> AsyncGenerator[LogResults]:
         """Yield the removed tasks that match a name: a stack name, a service name or a prefix of a task ID. Tasks whose removal
         is still under way count as removed.
         """
@@ -85,7 +85,7 @@ class NodeLogs:
         by_id = {task.id: task for task in tasks if task.id.startswith(name)}
         yield LogResults(request=request.request, tasks=(*named.values(), *by_id.values()))
 
-    async def search(self, request: LogSearch) -> AsyncGenerator[LogResults, None]:
+    async def search(self, request: LogSearch) -> AsyncGenerator[LogResults]:
         """Yield the matching log lines of all selected tasks in time order. A log that can't be read gives a warning line."""
         matcher, tail, skip = LineMatcher(request.lines), request.lines.tail, set(request.skip)
         present = {log_task(runner.assignment): runner for runner in self._tasks.runners()}

@@ -205,7 +205,7 @@ def _has_file(folder: Path, counts: Callable[[os.stat_result], bool], ignored: C
                             folders.append(entry.path)
                     elif _is_counted_file(entry, counts):
                         return True
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue  # the task has removed the folder meanwhile
         except OSError:
             return True  # what can't be read may be data

@@ -105,7 +105,7 @@ class TaskApiSocket:
             return None
         try:
             _, (descriptor,), _, _ = socket.recv_fds(keeper, 1, 1)
-        except (OSError, ValueError):  # it is exiting
+        except OSError, ValueError:  # it is exiting
             keeper.close()
             return None
         os.set_inheritable(descriptor, False)

@@ -21,7 +21,7 @@ def read_counters(task_id: TaskId, cgroups: Mapping[str, str]) -> TaskCounters |
     """
     try:
         return _read_v1(task_id, cgroups) if "memory" in cgroups else _read_v2(task_id, cgroups[_UNIFIED])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

@@ -145,7 +145,7 @@ async def _list_snapshots(restic: Restic, work: ListSnapshots) -> tuple[Snapshot
 async def _apply_retention(restic: Restic, work: ExpireSnapshots) -> None:
     try:
         zone = ZoneInfo(work.time_zone)
-    except (ValueError, OSError, KeyError):
+    except ValueError, OSError, KeyError:
         zone = ZoneInfo("UTC")  # this host doesn't know the time zone
     found = await restic.snapshots(work.label)
     ids = select_expired_snapshots(found, work.keep, Instant(time.time_ns()), zone, work.exempt, work.only)

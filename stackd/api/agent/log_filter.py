@@ -17,7 +17,7 @@ from stackd.util.merge import in_batches
 SEARCH_THREADS = ThreadPoolExecutor(2, thread_name_prefix="log-search")
 """The threads that search logs. Searches have their own, so that slow patterns can't delay the work on tasks."""
 
-LineBlocks = AsyncGenerator[Sequence[LogLine], None]
+LineBlocks = AsyncGenerator[Sequence[LogLine]]
 
 
 class ReadLog(Protocol):

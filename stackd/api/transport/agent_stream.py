@@ -105,7 +105,7 @@ class ClientStream(_CallStream[FromManager, FromAgent]):
                 async with self._writing:
                     await self._call.done_writing()
                 await self._call.code()
-        except (grpc.RpcError, asyncio.InvalidStateError, TimeoutError):
+        except grpc.RpcError, asyncio.InvalidStateError, TimeoutError:
             pass  # the call has already ended, or the peer isn't responding
         self._call.cancel()
 

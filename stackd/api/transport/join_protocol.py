@@ -288,7 +288,7 @@ async def manager_answers(address: str, roots: bytes) -> bool:
     try:
         async with asyncio.timeout(ANSWER_SECONDS):
             await _send_request(address, client_context(roots), AUTHORITY_NAME, RootRequest())
-    except (TimeoutError, StackdError):
+    except TimeoutError, StackdError:
         return False
     return True
 

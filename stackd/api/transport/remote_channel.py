@@ -160,5 +160,5 @@ def _is_certificate_accepted(secured: ssl.SSLSocket) -> bool:
         return bool(secured.recv(1))
     except TimeoutError:
         return True
-    except (ssl.SSLError, ConnectionResetError):
+    except ssl.SSLError, ConnectionResetError:
         return False

@@ -210,7 +210,7 @@ def _is_served(path: Path) -> bool:
         probe.settimeout(1.0)
         try:
             probe.connect(os.fspath(path))
-        except (ConnectionRefusedError, FileNotFoundError):
+        except ConnectionRefusedError, FileNotFoundError:
             return False
         except OSError:
             return True  # a process is listening, but is too busy to accept

@@ -202,7 +202,7 @@ def _is_logged_in(control: str) -> bool:
 def _succeeds(command: Sequence[str]) -> bool:
     try:
         subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=True, timeout=_CONTROL_SECONDS)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return False
     return True
 

@@ -90,7 +90,7 @@ def _store(path: Path | None, context: Context, changed: Context) -> bool:
             return False
         if read_context(path) == context:
             store_context(path, changed)
-    except (OSError, StackdError):
+    except OSError, StackdError:
         return False
     return True
 

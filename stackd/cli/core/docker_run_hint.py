@@ -67,7 +67,7 @@ def stack_file_hint(arguments: Sequence[str]) -> str:
     """
     try:
         name, text = _stack_file(arguments)
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         return _FALLBACK_HINT
     return f"save this as {name}.yaml, then `stackd apply -f {name}.yaml`\n\n{textwrap.indent(text, '    ')}"
 

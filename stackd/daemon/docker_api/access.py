@@ -76,7 +76,7 @@ class DockerAccess:
 
         return Hijack(run)
 
-    async def guard_events(self, caller: Caller, events: AsyncGenerator[bytes, None]) -> AsyncGenerator[bytes, None]:
+    async def guard_events(self, caller: Caller, events: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:
         """Yield `docker events` items until the calling user is removed from the cluster or gets a less privileged role."""
         with suppress(Refused, Unavailable):
             async with aclosing(events), self._guard(caller, FOLLOW_DOCKER):

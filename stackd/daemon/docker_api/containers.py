@@ -31,7 +31,7 @@ class ExecConnection:
     calls: RpcRouter
     caller: Caller
     session: str
-    pieces: AsyncGenerator[ExecPiece, None]
+    pieces: AsyncGenerator[ExecPiece]
 
     async def feed(self, source: Callable[[], Awaitable[bytes]]) -> None:
         """Send all data from `source` to the command's stdin, then close stdin."""
@@ -51,7 +51,7 @@ class ExecConnection:
                 raise Refused("exec.failed", piece.error or "the task did not respond")
         raise Refused("exec.failed", "the task did not respond")
 
-    async def body(self) -> AsyncGenerator[bytes, None]:
+    async def body(self) -> AsyncGenerator[bytes]:
         """Yield the response body. Raises Unavailable if it is truncated."""
         async with aclosing(self.pieces):
             async for piece in self.pieces:
@@ -107,7 +107,7 @@ async def _attach(connection: ExecConnection, request: Request) -> Response | Hi
                 await client.write(hijack_response_head(request, head.headers.get("Content-Type", RAW)))
                 async for data in body:
                     await client.write(data)
-        except (StackdError, ConnectionError):
+        except StackdError, ConnectionError:
             pass  # the client or the task has disconnected
         finally:
             feeding.cancel()

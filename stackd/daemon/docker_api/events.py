@@ -10,13 +10,13 @@ QUEUE_EVENTS = 256
 """Maximum number of events buffered for a slow `docker events` client. Beyond it, reading from the event streams blocks."""
 
 
-async def merge_streams(*sources: AsyncGenerator[bytes, None], endless: bool) -> AsyncGenerator[bytes, None]:
+async def merge_streams(*sources: AsyncGenerator[bytes], endless: bool) -> AsyncGenerator[bytes]:
     """Yield items from several async streams as they arrive, until all have ended. If the streams are `endless`, stop as soon
     as one ends, so that the client notices the failure.
     """
     queue: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUE_EVENTS)
 
-    async def forward(source: AsyncGenerator[bytes, None]) -> None:
+    async def forward(source: AsyncGenerator[bytes]) -> None:
         try:
             async with aclosing(source) as pieces:
                 async for piece in pieces:

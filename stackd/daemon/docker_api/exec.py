@@ -159,7 +159,7 @@ class ExecInstances:
                             await client.write(data)
                         if piece.is_over:
                             instance.exit_code = _NOT_RUN if piece.exit_code is None else piece.exit_code
-            except (StackdError, ConnectionError):
+            except StackdError, ConnectionError:
                 instance.exit_code = _NOT_RUN if instance.exit_code is None else instance.exit_code
             finally:
                 instance.is_running = False

@@ -101,7 +101,7 @@ def _attributes(task: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     )
 
 
-async def log_frames(lines: AsyncGenerator[LogLines, None], log_format: LogFormat) -> AsyncGenerator[bytes, None]:
+async def log_frames(lines: AsyncGenerator[LogLines], log_format: LogFormat) -> AsyncGenerator[bytes]:
     """Yield a service's or task's log lines in Docker's multiplexed stream format. Nodes whose logs couldn't be read are
     reported in a final error frame.
     """

@@ -141,7 +141,7 @@ class NetworkHandlers:
         try:
             async with asyncio.timeout(LEADER_SECONDS):
                 response = await self._send_to_leader(request, ("networks",), method="GET", query={})
-        except (TimeoutError, Unavailable):
+        except TimeoutError, Unavailable:
             return []
         return [network["Name"] for network in msgspec.json.decode(response.body) if not network.get("Ingress")]
 

@@ -326,7 +326,7 @@ class DockerApi:
         calls, caller = self._role().calls, self._caller(request)
         self._access.check_events(caller)
 
-        async def ours() -> AsyncGenerator[bytes, None]:
+        async def ours() -> AsyncGenerator[bytes]:
             async with aclosing(calls.stream(FOLLOW_DOCKER, rpc_request, caller)) as responses:
                 async for response in responses:
                     yield response.body
@@ -370,7 +370,7 @@ class DockerApi:
             return None
         try:
             return msgspec.json.decode((await self._send_to_leader(request, ("containers", word), method="GET")).body)
-        except (HttpError, StackdError):
+        except HttpError, StackdError:
             return None
 
     async def _is_local_container(self, word: str) -> bool:

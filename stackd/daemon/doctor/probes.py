@@ -134,7 +134,7 @@ def probe_host(
 def _identity(data_dir: Path) -> Identity | None:
     try:
         return load_identity(data_dir)
-    except (OSError, StackdError):
+    except OSError, StackdError:
         return None  # unreadable for this user, or corrupt, which the daemon reports at startup
 
 
@@ -193,7 +193,7 @@ def probe_firewall() -> Firewall | None:
     """Return the host's firewall, or None if its rules can't be read."""
     try:
         return read_ruleset().firewall
-    except (OSError, NftFailed):
+    except OSError, NftFailed:
         return None
 
 
@@ -256,7 +256,7 @@ def _git() -> str:
         return ""
     try:
         done = subprocess.run([git, "--version"], capture_output=True, text=True, timeout=_GIT_SECONDS, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
     return done.stdout.strip()
 

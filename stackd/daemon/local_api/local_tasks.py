@@ -75,7 +75,7 @@ class LocalTaskHandlers:
                     yield block
 
 
-async def _follow(agent: Agent, selector: LogSelector, request: LocalLogsRequest) -> AsyncGenerator[LocalLogLines, None]:
+async def _follow(agent: Agent, selector: LogSelector, request: LocalLogsRequest) -> AsyncGenerator[LocalLogLines]:
     logs, blocks = await agent.local_logs(), asyncio.Queue[LocalLogLines](1)
     readers: dict[TaskRunner, asyncio.Task[None]] = {}
 

@@ -108,7 +108,7 @@ class DashboardRelay:
         raise Unavailable("api.manager.unreachable", "the manager ended the request without a response")
 
 
-async def _events(parts: Parts) -> AsyncGenerator[bytes, None]:
+async def _events(parts: Parts) -> AsyncGenerator[bytes]:
     with suppress(StackdError):  # the browser reconnects, and gets another manager
         async with aclosing(parts):
             async for part in parts:

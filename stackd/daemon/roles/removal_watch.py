@@ -68,8 +68,8 @@ async def _find_survivor(consensus: Cluster, me: str, ask: AskEpoch) -> str:
     questions = [asyncio.ensure_future(_ask_peer(node, address, ask)) for node, address in peers.items()]
     survivor = ""
     try:
-        for question in asyncio.as_completed(questions):
-            address, answer = await question
+        for next_answer in asyncio.as_completed(questions):
+            address, answer = await next_answer
             if answer is None:
                 continue
             if answer.epoch == consensus.epoch and answer.has_leader:

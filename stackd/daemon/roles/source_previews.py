@@ -117,7 +117,7 @@ class MirrorPreviews:
                 return None
             with tarfile.open(path, mode="r:") as entries:
                 return {one.name.removeprefix(ROOT).lstrip("/"): _content(entries, one) for one in entries if not one.isdir()}
-        except (StackdError, OSError, tarfile.TarError):
+        except StackdError, OSError, tarfile.TarError:
             return None
 
 

@@ -111,7 +111,7 @@ def _obstacle(known: AdvertisedHost) -> tuple[str, str] | None:
 def _resolve(host: str) -> set[str]:
     try:
         return {str(address[0]) for *_, address in socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)}
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return set()
 
 

@@ -59,7 +59,7 @@ class CaCopy:
         """Return the saved CA record, or None if it is missing or unreadable."""
         try:
             authority: CertificateAuthority = _decode(self._path.read_bytes())
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
         return authority
 

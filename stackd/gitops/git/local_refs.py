@@ -75,7 +75,7 @@ def _read(path: Path, max_bytes: int = MAX_FILE_BYTES) -> str:
     try:
         with path.open("rb") as file:
             data = file.read(max_bytes + 1)
-    except (FileNotFoundError, IsADirectoryError):
+    except FileNotFoundError, IsADirectoryError:
         return ""
     if not data or len(data) > max_bytes:
         raise ValueError(f"{path.name} is empty or too large")

@@ -54,7 +54,7 @@ def without_backup_copies(snapshot: SourceSnapshot, deployed: Collection[str]) -
     return replace(
         snapshot,
         stacks=tuple(stack for stack in snapshot.stacks if stack.file not in copies),
-        warnings=(*map(_warning, copies, copies.values()), *snapshot.warnings),
+        warnings=(*map(_warning, copies, copies.values(), strict=True), *snapshot.warnings),
     )
 
 

@@ -39,7 +39,7 @@ def is_missing(path: str) -> bool:
     except FileNotFoundError:
         parent = os.path.dirname(path)
         return os.path.isdir(parent) or is_missing(parent)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return False
 

@@ -80,7 +80,7 @@ class ExecHandlers:
 
     async def _begin_in_layer(
         self, node_id: NodeId, layer: LayerReport, request: ExecRequest, caller: Caller
-    ) -> AsyncGenerator[ExecPiece, None]:
+    ) -> AsyncGenerator[ExecPiece]:
         if action := read_request(request.request).audit_text:
             message = f"{action} ({layer.name})"
             await self._command(
@@ -90,7 +90,7 @@ class ExecHandlers:
         download = CommandRequest(task_id=TaskId(layer.name), argv=(), request=request.request, rescues=rescues)
         return self._relay(node_id, layer.name, download, caller)
 
-    async def _begin_in_task(self, request: ExecRequest, caller: Caller) -> AsyncGenerator[ExecPiece, None]:
+    async def _begin_in_task(self, request: ExecRequest, caller: Caller) -> AsyncGenerator[ExecPiece]:
         action = _audit_text(request)
         task = self._task(request.name)
         self._session_of(task.node_id)  # a disconnected node is refused before the audit event
@@ -111,13 +111,11 @@ class ExecHandlers:
         )
         return self.relay(task, command_request, caller)
 
-    def relay(self, task: Task, request: CommandRequest, caller: Caller) -> AsyncGenerator[ExecPiece, None]:
+    def relay(self, task: Task, request: CommandRequest, caller: Caller) -> AsyncGenerator[ExecPiece]:
         """Send a request to a task's node, and yield its output. The first piece has the session for the caller's input."""
         return self._relay(task.node_id, views.task_view(self._view, task).name, request, caller)
 
-    async def _relay(
-        self, node_id: NodeId, name: str, request: CommandRequest, caller: Caller
-    ) -> AsyncGenerator[ExecPiece, None]:
+    async def _relay(self, node_id: NodeId, name: str, request: CommandRequest, caller: Caller) -> AsyncGenerator[ExecPiece]:
         commands = self._session_of(node_id).commands
         running = commands.begin(request)
         session = secrets.token_hex(16)

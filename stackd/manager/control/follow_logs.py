@@ -45,7 +45,7 @@ async def follow_logs(
     moved: Callable[[], Awaitable[None]],
     request: LogsRequest,
     seconds: float | None = None,
-) -> AsyncGenerator[Block, None]:
+) -> AsyncGenerator[Block]:
     """Yield batches of log lines as they arrive from the tasks that `find` returns, including tasks that start later. `moved`
     waits until the set of tasks may have changed. `seconds` is the time until the requested time range ends.
 

@@ -78,7 +78,7 @@ class OneOffHandlers:
                 self._stops.add(stop := asyncio.create_task(self._stop(name, caller), name=f"stop {name}"))
                 stop.add_done_callback(self._stops.discard)
 
-    async def _attend(self, job: Service, request: RunCommandRequest, caller: Caller) -> AsyncGenerator[ExecPiece, None]:
+    async def _attend(self, job: Service, request: RunCommandRequest, caller: Caller) -> AsyncGenerator[ExecPiece]:
         """Yield the output of a one-off job, and then its outcome."""
         told, is_attached = "", False
         while True:
@@ -97,9 +97,7 @@ class OneOffHandlers:
                 yield _notice(told := why)
             await wait_for_entry(self._writer, index)
 
-    async def _attach(
-        self, job: Service, task: Task, request: RunCommandRequest, caller: Caller
-    ) -> AsyncGenerator[ExecPiece, None]:
+    async def _attach(self, job: Service, task: Task, request: RunCommandRequest, caller: Caller) -> AsyncGenerator[ExecPiece]:
         """Attach to a prepared task, start it, and yield its output until that ends."""
         attach = CommandRequest(task_id=task.id, argv=(), attach=True, rows=request.rows, columns=request.columns)
         async with aclosing(self._execs.relay(task, attach, caller)) as pieces:

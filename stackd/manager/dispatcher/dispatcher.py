@@ -510,7 +510,7 @@ async def reject_agent(stream: Stream[FromAgent, FromManager], goodbye: Goodbye)
     try:
         async with asyncio.timeout(STOP_SECONDS):
             await stream.receive()
-    except (StackdError, TimeoutError):
+    except StackdError, TimeoutError:
         pass  # the message is discarded anyway
     await _send_goodbye(stream, goodbye)
     await stream.close()
@@ -520,5 +520,5 @@ async def _send_goodbye(stream: Stream[FromAgent, FromManager], goodbye: Goodbye
     try:
         async with asyncio.timeout(STOP_SECONDS):
             await stream.send(goodbye)
-    except (StreamClosed, TimeoutError):
+    except StreamClosed, TimeoutError:
         pass  # the agent has disconnected or is not reading

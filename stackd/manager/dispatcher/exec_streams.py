@@ -29,7 +29,7 @@ class ExecStreams(RequestTable[CommandOutput]):
         self._request(msgspec.structs.replace(request, number=command.number))
         return command
 
-    async def output(self, command: ExecStream) -> AsyncGenerator[CommandOutput, None]:
+    async def output(self, command: ExecStream) -> AsyncGenerator[CommandOutput]:
         """Yield a command's output. The last message has the exit status. Raises Unavailable if the node disconnects."""
         while True:
             message = await command.receive()

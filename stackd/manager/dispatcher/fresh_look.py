@@ -41,7 +41,7 @@ class FreshLook:
         """Ask the nodes of those `tasks` that run, all at once. Return when their findings are stored, or the time is up."""
         by_node = _running_by_node(self._view(), tasks)
         if by_node:
-            await asyncio.gather(*map(self._ask, by_node, by_node.values()))
+            await asyncio.gather(*map(self._ask, by_node, by_node.values(), strict=True))
 
     async def _ask(self, node_id: NodeId, tasks: list[TaskId]) -> None:
         try:

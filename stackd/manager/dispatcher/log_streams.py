@@ -41,7 +41,7 @@ class LogStreamTable(RequestTable[Sequence[LogLine] | LogResults | None]):
 
     async def read(
         self, task_id: TaskId, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
+    ) -> AsyncGenerator[Sequence[LogLine]]:
         """Yield a task's log in blocks. Raises Unavailable if the agent reports an error or disconnects."""
         stream = self.open()
         number, read = stream.number, 0
@@ -70,17 +70,17 @@ class LogStreamTable(RequestTable[Sequence[LogLine] | LogResults | None]):
 
     def search(
         self, selector: LogSelector, lines: LogFilter, removed: bool, skip: tuple[TaskId, ...]
-    ) -> AsyncGenerator[LogResults, None]:
+    ) -> AsyncGenerator[LogResults]:
         """Yield the results of a `LogSearch`. Raises Unavailable if the agent reports an error or disconnects."""
         return self._results(
             lambda number: LogSearch(request=number, selector=selector, lines=lines, removed=removed, skip=skip)
         )
 
-    def look_up(self, name: str) -> AsyncGenerator[LogResults, None]:
+    def look_up(self, name: str) -> AsyncGenerator[LogResults]:
         """Yield the results of a `LogLookup`. Raises Unavailable if the agent reports an error or disconnects."""
         return self._results(lambda number: LogLookup(request=number, name=name))
 
-    async def _results(self, request: Callable[[int], LogSearch | LogLookup]) -> AsyncGenerator[LogResults, None]:
+    async def _results(self, request: Callable[[int], LogSearch | LogLookup]) -> AsyncGenerator[LogResults]:
         stream = self.open()
         stream.inbound = Credit(SEARCH_WINDOW)
         self._request(request(stream.number))

@@ -122,7 +122,7 @@ def _check_roots(pem: bytes) -> None:
     """Raise Refused unless the ACME client can load these root certificates."""
     try:
         tls_context(pem.decode("ascii"))
-    except (ssl.SSLError, ValueError):
+    except ssl.SSLError, ValueError:
         hint = "pass `--acme-roots` a file that contains only certificates in PEM format"
         raise Refused("names.authority.bad", "cannot read the root certificates of the ACME server", hint=hint) from None
 

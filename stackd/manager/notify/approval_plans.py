@@ -45,7 +45,7 @@ async def _plan_of(planner: SourcePlanner, source: str) -> PlanView | None:
     try:
         async with asyncio.timeout(PLAN_SECONDS):
             return await planner.plan(PlanSourceRequest(source=source), values=False)
-    except (StackdError, TimeoutError):
+    except StackdError, TimeoutError:
         return None
 
 

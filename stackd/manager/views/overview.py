@@ -70,7 +70,7 @@ def overview_of(show: ContainedViews, troubles: Troubles | None = None) -> Overv
             return show.stack(row, known if summary is None else summary.troubles)
         return summary.shown
 
-    return Overview(tuple(map(shown, rows, summaries.values())), services, known)
+    return Overview(tuple(map(shown, rows, summaries.values(), strict=True)), services, known)
 
 
 def _summarize(view: View, stack: Stack, source: Source | None) -> _Summary | None:

@@ -8,7 +8,6 @@ import asyncio
 import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, suppress
-from itertools import starmap
 
 import msgspec
 
@@ -174,7 +173,7 @@ class BackupHandlers:
                     yield backups.BackupProgress(step=step)
                 else:
                     made.append(step)
-        named, *anonymous = starmap(backup_view, zip(copies, made, strict=True))
+        named, *anonymous = map(backup_view, copies, made, strict=True)
         yield backups.BackupProgress(backup=named, anonymous=tuple(anonymous))
 
     @handles(backups.RESUME_BACKUPS)

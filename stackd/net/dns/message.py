@@ -86,7 +86,7 @@ def parse_query(data: bytes) -> DnsQuery:
         end = _end_of_question(data)
         kind, record_class = struct.unpack_from(">HH", data, end - 4)
         has_edns, max_udp_bytes = _parse_edns(data, end, answers + authorities + additional)
-    except (IndexError, struct.error, ValueError):
+    except IndexError, struct.error, ValueError:
         raise InvalidQuery(_header_only_response(id, flags, ResponseCode.FORMERR)) from None
     if questions != 1:
         raise InvalidQuery(_header_only_response(id, flags, ResponseCode.FORMERR))

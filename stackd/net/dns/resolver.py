@@ -143,5 +143,5 @@ def _port(service: bytes, protocol: str) -> int:
         return int(text) if len(text) <= 5 and int(text) <= 0xFFFF else 0
     try:
         return getservbyname(text, protocol)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0

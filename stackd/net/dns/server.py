@@ -160,7 +160,7 @@ class _TaskHandler:
                 async with asyncio.timeout(_IDLE_SECONDS):
                     writer.write(len(response).to_bytes(2, "big") + response)
                     await writer.drain()
-        except (OSError, EOFError, TimeoutError):
+        except OSError, EOFError, TimeoutError:
             pass  # the connection was closed or timed out
         finally:
             self._connections.discard(current)

@@ -56,7 +56,7 @@ class UpstreamClient:
                     except TimeoutError:
                         self._avoided[server] = time.monotonic() + _AVOIDED_SECONDS
                         continue
-                    except (OSError, EOFError):
+                    except OSError, EOFError:
                         failed.add(server)
                         continue
                     response = question[:2] + response[2:]

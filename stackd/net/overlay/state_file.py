@@ -34,7 +34,7 @@ class NetworkStateFile:
         """
         try:
             message: NodeNetworks = _decode(self._path.read_bytes())
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return {}
         self._saved = merge_update({}, message)
         return self._saved

@@ -129,7 +129,7 @@ class TaskRules:
                 self._watcher.load(batch)
             else:
                 self._run(load_balancer.render_update(before.backends, wanted.backends) + others)
-        except (NftFailed, OSError):
+        except NftFailed, OSError:
             return False
         return True
 

@@ -68,7 +68,7 @@ class RelayManager:
             try:
                 for group in self._groups(published, name):
                     self._sync(group)
-            except (PortUnusable, TaskFault):
+            except PortUnusable, TaskFault:
                 if before:
                     self._ports.register(name, address, before)
                 else:

@@ -374,7 +374,7 @@ def _password_hash(user: _Directive) -> str:
     text = "".join(user.words)
     try:
         hashed = text if text.startswith("$") else base64.b64decode(text).decode()
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         hashed = ""
     if not is_password_hash(hashed):
         raise StackdError("spec.route.bad", f"the label {user.label} has no supported password hash", hint=HASH_HINT)

@@ -61,7 +61,7 @@ def load_time_zone(name: str) -> ZoneInfo:
     """Return the time zone with this IANA name. Raises StackdError `spec.schedule.zone`."""
     try:
         return ZoneInfo(name)
-    except (ValueError, OSError, KeyError):  # KeyError is the base class of ZoneInfoNotFoundError
+    except ValueError, OSError, KeyError:  # KeyError is the base class of ZoneInfoNotFoundError
         near = nearest(name, available_timezones())
         hint = (
             f'did you mean "{near}"?'

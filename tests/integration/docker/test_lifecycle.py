@@ -530,7 +530,7 @@ def eventually(answer: Callable[[], bytes]) -> bytes:
         try:
             if response := answer():
                 return response
-        except (OSError, urllib.error.URLError):
+        except OSError, urllib.error.URLError:
             pass
         assert time.monotonic() < deadline, "no answer"
         time.sleep(0.05)

@@ -34,7 +34,7 @@ async def echo(request: Request) -> Response:
 async def echo_in_pieces(request: Request) -> Response:
     received = [piece async for piece in read_chunks(request)]
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         for piece in received:
             yield piece
             yield b""
@@ -42,7 +42,7 @@ async def echo_in_pieces(request: Request) -> Response:
     return Response(body=pieces())
 
 
-async def read_chunks(request: Request) -> AsyncGenerator[bytes, None]:
+async def read_chunks(request: Request) -> AsyncGenerator[bytes]:
     while piece := await request.read():
         yield piece
 
@@ -56,7 +56,7 @@ async def unsendable(_request: Request) -> Response:
 
 
 async def fail_mid_stream(_request: Request) -> Response:
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         yield b"half"
         raise RuntimeError("secret")
 
@@ -103,7 +103,7 @@ class EndlessHandlers:
             self.cancelled.set()
 
     async def follow(self, _request: Request) -> Response:
-        async def news() -> AsyncGenerator[bytes, None]:
+        async def news() -> AsyncGenerator[bytes]:
             try:
                 while True:
                     yield b"news\n"

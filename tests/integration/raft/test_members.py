@@ -231,7 +231,7 @@ def test_leadership_transfer_loses_no_writes(tmp_path: Path) -> None:
                         leader = await cluster.leader()
                         try:
                             await leader.member.propose(data, leader.leads)
-                        except (NotLeader, OutcomeUnknown):
+                        except NotLeader, OutcomeUnknown:
                             await asyncio.sleep(0.001)
                         else:
                             acknowledged.append(data)

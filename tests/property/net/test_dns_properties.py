@@ -82,7 +82,7 @@ def test_dns_resolver_returns_a_valid_response_or_none_for_any_input(data: bytes
 def _max_udp_bytes(data: bytes) -> int:
     try:
         return dns.message.from_wire(data).payload
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         return 512
 
 
@@ -90,7 +90,7 @@ def _max_udp_bytes(data: bytes) -> int:
 def test_dns_query_parser_agrees_with_dnspython(data: bytes) -> None:
     try:
         theirs = dns.message.from_wire(data)
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         return
     usual = theirs.opcode() == dns.opcode.QUERY and not theirs.flags & dns.flags.QR and len(theirs.question) == 1
     if not usual or theirs.question[0].rdclass != dns.rdataclass.IN:

@@ -149,7 +149,7 @@ class FakeAgentSession:
 
     async def read(
         self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
+    ) -> AsyncGenerator[Sequence[LogLine]]:
         self.open += 1
         try:
             for line in self.lines.get(task_id, ()):
@@ -164,7 +164,7 @@ class FakeAgentSession:
 
     async def search(
         self, selector: LogSelector, wanted: LogFilter, removed: bool, skip: Sequence[TaskId]
-    ) -> AsyncGenerator[LogResults, None]:
+    ) -> AsyncGenerator[LogResults]:
         tasks = tuple(task for task in self._tasks() if selector.selects(task) and task.id not in skip)
         found = []
         for index, task in enumerate(tasks):
@@ -175,7 +175,7 @@ class FakeAgentSession:
                     found.append((line.at, index, line.stream, line.line))
         yield LogResults(request=1, tasks=tasks, lines=tuple(sorted(found)))
 
-    async def look_up(self, name: str) -> AsyncGenerator[LogResults, None]:
+    async def look_up(self, name: str) -> AsyncGenerator[LogResults]:
         yield LogResults(request=1)
 
 
@@ -196,7 +196,7 @@ class EndlessLogs:
 
     async def read(
         self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
-    ) -> AsyncGenerator[Sequence[LogLine], None]:
+    ) -> AsyncGenerator[Sequence[LogLine]]:
         while True:
             self.taken += 1
             yield (a_log_line(self.taken, b"x"),) * self.lines

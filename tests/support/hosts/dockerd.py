@@ -237,7 +237,7 @@ class PrivateDockerd:
         def over() -> bool:
             try:
                 return not Path(f"/proc/{int(pid_file.read_text())}/cmdline").read_bytes()
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 return True
 
         wait_until(over, STOP_SECONDS, "containerd did not exit")

@@ -213,7 +213,7 @@ class SimulatedCluster:
             try:
                 async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):
                     return await request(self._pick_manager().writer)
-            except (StackdError, TimeoutError):
+            except StackdError, TimeoutError:
                 await asyncio.sleep(RETRY_DELAY_SECONDS)
 
     def _pick_manager(self) -> SimulatedManager:

@@ -257,7 +257,7 @@ class CommitSimulation:
                 if not commit.is_broken:
                     raise
                 commit.answered = True
-            except (TimeoutError, StackdError):
+            except TimeoutError, StackdError:
                 await asyncio.sleep(RETRY_DELAY_SECONDS)
 
     async def _approve(self) -> None:

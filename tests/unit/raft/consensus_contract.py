@@ -200,7 +200,7 @@ class ConsensusContract:
                 await asyncio.sleep(0)
             try:
                 acknowledged = [b"a"] if await proposal else []
-            except (OutcomeUnknown, Unavailable):
+            except OutcomeUnknown, Unavailable:
                 acknowledged = []
             async with self.running(storage) as (member, _, _):
                 replayed = await take_entries(member.committed(), await member.read_barrier())

@@ -25,7 +25,7 @@ def test_response_is_compressed_only_if_the_client_accepts_gzip() -> None:
 
 
 def test_compressed_stream_is_flushed_after_each_chunk() -> None:
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         yield b"data: one\n\n"
         yield b"data: two\n\n"
 

@@ -52,6 +52,6 @@ class PreviousPorts:
         if self._known is None:
             try:
                 self._known = msgspec.json.decode(self._path.read_bytes(), type=dict[str, list[int]])
-            except (OSError, msgspec.DecodeError):
+            except OSError, msgspec.DecodeError:
                 self._known = {}
         return self._known

@@ -102,7 +102,7 @@ class ProxyNamespace:
     def _known(self) -> tuple[Attachment, ...]:
         try:
             known: tuple[Attachment, ...] = _decode(self._file.read_bytes())
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return ()
         return known
 

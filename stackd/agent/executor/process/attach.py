@@ -58,7 +58,7 @@ class ProcessAttachment:
             on_failure.pop_all()
         return cls(reader, connection, console)
 
-    async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
+    async def output(self) -> AsyncGenerator[tuple[str, bytes]]:
         with contextlib.suppress(EOFError, OSError):
             while True:
                 head = await self._reader.readexactly(1 + LENGTH_BYTES)

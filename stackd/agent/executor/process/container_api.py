@@ -100,7 +100,7 @@ async def _kill(request: TaskRequest, task: TargetTask) -> ResponseChunks:
     name = request.query.get("signal") or "SIGKILL"
     try:
         number = signal.Signals(int(name)) if name.isdigit() else signal.Signals[f"SIG{name.upper().removeprefix('SIG')}"]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         async for piece in _error_response(400, f"invalid signal: {name}"):
             yield piece
         return

@@ -106,7 +106,7 @@ class ProcessExecSession:
         data, descriptors, _, _ = socket.recv_fds(self._control, _MESSAGE_BYTES, 1, socket.MSG_CMSG_CLOEXEC)
         return data.decode(errors="replace"), list(descriptors)
 
-    async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
+    async def output(self) -> AsyncGenerator[tuple[str, bytes]]:
         queue: asyncio.Queue[tuple[str, bytes]] = asyncio.Queue(1)
 
         async def read(stream: str, source: asyncio.StreamReader) -> None:

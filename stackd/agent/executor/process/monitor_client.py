@@ -139,7 +139,7 @@ async def _exchange(client: socket.socket, data: bytes) -> str:
             if not chunk:
                 return ""
             received += chunk
-    except (ConnectionResetError, BrokenPipeError):
+    except ConnectionResetError, BrokenPipeError:
         return ""
     return received.decode(errors="replace").rstrip("\n")
 

@@ -67,7 +67,7 @@ class ServiceManager:
             done = subprocess.run(
                 command, stdin=subprocess.DEVNULL, capture_output=True, timeout=_STATE_TIMEOUT_SECONDS, check=False
             )
-        except (OSError, subprocess.TimeoutExpired):
+        except OSError, subprocess.TimeoutExpired:
             return b""
         return done.stdout.strip()
 

@@ -35,5 +35,5 @@ def _docker_volumes(session: Session) -> list[str]:
         return subprocess.run(
             _LIST_VOLUMES, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=True
         ).stdout.split()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return []

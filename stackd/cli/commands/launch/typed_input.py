@@ -44,7 +44,7 @@ class TypedInput:
             return None
         try:
             data = age.decrypt([copy.read_text()], age.parse_identities(self._key.read_text()))
-        except (OSError, UnicodeError, StackdError):
+        except OSError, UnicodeError, StackdError:
             data = None
         if data is None:
             click.echo(f"warning: cannot use the values that you typed earlier: {self._key} doesn't open {copy}")

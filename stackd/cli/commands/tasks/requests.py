@@ -55,7 +55,7 @@ class TaskResponse:
         body_bytes = b"".join(self.body())
         try:
             message = str(msgspec.json.decode(body_bytes)["message"])
-        except (msgspec.DecodeError, KeyError, TypeError):
+        except msgspec.DecodeError, KeyError, TypeError:
             message = body_bytes.decode(errors="replace").strip() or f"task request failed with status {head.status}"
         if head.status == _MISSING:
             raise NotFound("exec.refused", message)

@@ -178,7 +178,7 @@ def _run_job(daemon: Daemon, request: RunCommandRequest) -> int:
             interrupt.run = RunRequest(name=started.name, iteration=started.iteration)
         try:
             code = _follow(daemon, started)
-        except (KeyboardInterrupt, Unavailable):
+        except KeyboardInterrupt, Unavailable:
             click.echo(f"{started.name} may still be running: see `stackd logs --follow {started.name}`", err=True)
             raise
     return EXIT_INTERRUPTED if interrupt.has_come and code else code

@@ -109,7 +109,9 @@ def _with_removals(view: View, commit: SourceCommit, facts: Facts, options: Sync
     if facts.moved is None:
         return FindMoved(snapshot, missing)
     staying = {name: file for name, file in owned.items() if name not in facts.moved}
-    snapshot = replace(snapshot, warnings=(*map(move_warning, facts.moved, facts.moved.values()), *snapshot.warnings))
+    snapshot = replace(
+        snapshot, warnings=(*map(move_warning, facts.moved, facts.moved.values(), strict=True), *snapshot.warnings)
+    )
     approved = {change.stack for change in facts.progress.pending if change.definition == REMOVED and change.consent.prunes}
     if options.approve_prune or origin_of_source(view, commit.source) is not None:
         approved = missing

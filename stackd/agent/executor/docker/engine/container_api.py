@@ -38,7 +38,7 @@ class ContainerResponse:
             raise engine_unavailable(error) from error
         return cls(request, reader, writer)
 
-    async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
+    async def output(self) -> AsyncGenerator[tuple[str, bytes]]:
         """Yield the response head, then the body. Raises TaskFault if the connection breaks before the head arrives."""
         try:
             status, received = await read_head(self._reader)

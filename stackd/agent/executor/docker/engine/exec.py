@@ -55,7 +55,7 @@ class HijackedStreams:
         except OSError as error:
             raise engine_unavailable(error) from error
 
-    async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
+    async def output(self) -> AsyncGenerator[tuple[str, bytes]]:
         try:
             while True:
                 if self._terminal:
@@ -71,7 +71,7 @@ class HijackedStreams:
                         return
                     left -= len(data)
                     yield _STREAMS.get(head[0], STDERR), data
-        except (OSError, EOFError):
+        except OSError, EOFError:
             return  # the exit code shows whether the command really finished
 
     async def write(self, data: bytes) -> None:
@@ -160,7 +160,7 @@ class DetachedDockerExec(DockerExec):
         except TaskFault as fault:
             raise CommandFailed(fault.message, _FAILED) from fault
 
-    async def output(self) -> AsyncGenerator[tuple[str, bytes], None]:
+    async def output(self) -> AsyncGenerator[tuple[str, bytes]]:
         return
         yield
 
@@ -188,5 +188,5 @@ def _message(content: bytes) -> str:
     begin, end = content.find(b"{"), content.rfind(b"}") + 1  # the body may be chunked
     try:
         return str(json.loads(content[begin:end])["message"])
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return content.decode(errors="replace").strip()

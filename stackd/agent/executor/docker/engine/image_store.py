@@ -39,5 +39,5 @@ def _configured_root(config: Path) -> str:
 
     try:
         return str(tomllib.loads(config.read_text()).get("root") or _SYSTEM_ROOT)
-    except (OSError, ValueError):  # containerd needs no such file, and doesn't start with an invalid one
+    except OSError, ValueError:  # containerd needs no such file, and doesn't start with an invalid one
         return _SYSTEM_ROOT

@@ -22,7 +22,7 @@ STREAMS = {1: "stdout", 2: "stderr"}
 
 async def read_blocks(
     engine: DockerEngine, stream: LogStream, frames: Callable[[Iterable[bytes]], Iterator[list[Frame]]], *, follow: bool
-) -> AsyncGenerator[list[LogLine], None]:
+) -> AsyncGenerator[list[LogLine]]:
     """Yield batches of log lines until the stream ends or the generator is closed."""
     received = frames(stream.chunks())
     blocks = parse_lines(without_repeats(received) if follow else received)

@@ -45,7 +45,7 @@ class DnsKeeperClient:
             request = f"keep {pid} {task}".encode()
             try:
                 self._request(request, [listener])
-            except (FileNotFoundError, ConnectionError):
+            except FileNotFoundError, ConnectionError:
                 self._start()
                 self._request(request, [listener])
 
