@@ -16,15 +16,12 @@ import tempfile
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from datetime import datetime, timedelta
-from typing import TypeVar
 
 import msgspec
 
 from stackd.api.control.urls import UrlView
 from stackd.api.views import EventView, LogLineView, PlanView, ProblemView, ServiceResultView, StatusView, WarningView
 from stackd.base.errors import Position, StackdError
-
-_T = TypeVar("_T")
 
 
 class ClientError(StackdError):
@@ -130,11 +127,11 @@ class Client:
         options = _options(output="jsonl", follow=follow, after=after, audit=audit)
         return self._stream(EventView, "events", *options, "--", *filter(None, [name]))
 
-    def _call(self, kind: type[_T], command: str, *arguments: str) -> _T:
+    def _call[T](self, kind: type[T], command: str, *arguments: str) -> T:
         with _own_errors(f"run `stackd {command}`"):
             return msgspec.json.decode(b"".join(self._run(command, "--output=json", *arguments)), type=kind)
 
-    def _stream(self, kind: type[_T], *arguments: str) -> Generator[_T]:
+    def _stream[T](self, kind: type[T], *arguments: str) -> Generator[T]:
         with _own_errors(f"run `stackd {arguments[0]}`"), closing(self._run(*arguments)) as lines:
             yield from map(msgspec.json.Decoder(kind).decode, lines)
 

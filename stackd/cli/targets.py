@@ -9,7 +9,7 @@ import shlex
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -20,8 +20,6 @@ from stackd.base.errors import NotFound, Refused, StackdError
 from stackd.cli.checkout_sources import current_checkout, stacks_here
 from stackd.cli.core.invocation import Daemon, Invocation
 from stackd.cli.guesses.vocabulary import KINDS
-
-T = TypeVar("T")
 
 _MIN_ID_PREFIX = 4
 _CHOICES_SHOWN = 5
@@ -192,7 +190,9 @@ def complete_target(ctx: click.Context, _parameter: click.Parameter, prefix: str
     return []
 
 
-def fetch_each(daemon: Daemon, name: str, fetch: Callable[[str], T], *, by_task: bool = False) -> tuple[list[T], Target | None]:
+def fetch_each[T](
+    daemon: Daemon, name: str, fetch: Callable[[str], T], *, by_task: bool = False
+) -> tuple[list[T], Target | None]:
     """Call `fetch` with a name or, if the daemon doesn't know it, with each service (or the task) that it resolves to. Return
     the results, and the target if it had to be resolved.
     """

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TypeVar
 
 import msgspec
 
@@ -15,8 +14,6 @@ from stackd.base.time import SECOND, Instant
 from stackd.engine.state.model import Row
 from stackd.http.messages import HttpError
 from stackd.spec.docker.body import Body
-
-T = TypeVar("T")
 
 _MOMENT = re.compile(r"(\d+)(?:\.(\d{1,9}))?")
 _FRACTION = 9
@@ -99,7 +96,7 @@ class DockerApiRequest:
         return Instant(int(found[1]) * SECOND + int((found[2] or "").ljust(_FRACTION, "0")))
 
 
-def find_one(items: Iterable[T], reference: str, kind: str, id_of: Callable[[T], str], name_of: Callable[[T], str]) -> T:
+def find_one[T](items: Iterable[T], reference: str, kind: str, id_of: Callable[[T], str], name_of: Callable[[T], str]) -> T:
     """Find an item by ID, then by name, then by ID prefix. Raises HttpError 404 if none matches, and 400 if several do."""
     present = list(items)
     tests: tuple[Callable[[T], bool], ...] = (

@@ -10,7 +10,7 @@ import posixpath
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -63,9 +63,6 @@ from stackd.spec.stack import (
 from stackd.spec.syntax import constraints, shorthand
 from stackd.takeover import swarm_types
 
-T = TypeVar("T", bound=ApiObject)
-W = TypeVar("W", EndpointMode, FailureAction, MountType, PublishMode, RestartCondition, UpdateOrder)
-
 _NAME = re.compile(r"[a-zA-Z0-9](?:[-_A-Za-z0-9]*[A-Za-z0-9])?")
 NAME_LENGTH = 63
 PORT_MAX = 65535
@@ -111,7 +108,7 @@ def _check_limits(value: object, levels: int) -> None:
         raise bad_request("the request body has a number that does not fit in 64 bits")
 
 
-def convert_json(data: dict[str, Any], form: type[T]) -> T:
+def convert_json[T: ApiObject](data: dict[str, Any], form: type[T]) -> T:
     """Convert decoded JSON to the struct type `form`. Raises HttpError(400)."""
     try:
         return from_json(data, form)
@@ -176,7 +173,9 @@ def _mode(mode: swarm.Mode) -> tuple[ServiceMode, int, int]:
     return ServiceMode.REPLICATED, mode.replicated.count if mode.replicated is not None else 1, 0
 
 
-def _parse_enum(kind: type[W], text: str, default: W, message: str) -> W:
+def _parse_enum[W: (EndpointMode, FailureAction, MountType, PublishMode, RestartCondition, UpdateOrder)](
+    kind: type[W], text: str, default: W, message: str
+) -> W:
     """Parse an enum value. `message` is the error for an unknown one, with `{}` in its place."""
     try:
         return kind(text) if text else default

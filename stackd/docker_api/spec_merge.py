@@ -8,14 +8,11 @@ sent would drop them. Only the fields that differ from the inspected spec are wr
 from __future__ import annotations
 
 from collections import deque
-from typing import TypeVar
 
 import msgspec
 
-T = TypeVar("T")
 
-
-def merge_spec(stored: T, shown: T, sent: T) -> T:
+def merge_spec[T](stored: T, shown: T, sent: T) -> T:
     """Apply a Docker client's edits to the `stored` service spec, keeping the settings that Docker's JSON can't express. The
     edits are the differences between the spec that the client was `shown` and the one it `sent` back. List entries that it
     didn't change keep their stored value.

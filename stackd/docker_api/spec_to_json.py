@@ -6,8 +6,6 @@ omitted. `spec_merge` preserves them through an update.
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from msgspec import UNSET
 
 from stackd.docker_api.fields import with_stack
@@ -30,8 +28,6 @@ from stackd.spec.stack import (
     TaskSpec,
     UpdateConfig,
 )
-
-A = TypeVar("A", bound=swarm.Amounts)
 
 DEFAULT_STOP_GRACE = ContainerSpec(image="").stop_grace_ns
 
@@ -94,7 +90,7 @@ def _platforms(text: str) -> tuple[swarm.Platform, ...]:
     return (swarm.Platform(architecture=rest.partition("/")[0], os=system),) if text else ()
 
 
-def _amounts(kind: type[A], resources: Resources) -> A:
+def _amounts[A: swarm.Amounts](kind: type[A], resources: Resources) -> A:
     if resources == Resources():
         return kind()
     generic = []

@@ -6,12 +6,9 @@ Services from stack files may have such values, and keep them when a client send
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TypeVar
 
 from stackd.base.time import MILLISECOND
 from stackd.spec.stack import Healthcheck, TaskSpec
-
-T = TypeVar("T")
 
 _MIN_NANO_CPUS = 1_000_000
 """Minimum CPU amount: 0.001 CPUs, in nano-CPUs."""
@@ -52,7 +49,7 @@ def _healthcheck_errors(check: Healthcheck) -> Iterator[str]:
         yield "ContainerSpec: Retries in HealthConfig cannot be negative"
 
 
-def _duplicates(items: Iterable[T]) -> Iterator[T]:
+def _duplicates[T](items: Iterable[T]) -> Iterator[T]:
     seen: set[T] = set()
     for item in items:
         if item in seen:

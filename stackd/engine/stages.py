@@ -7,7 +7,6 @@ changes it or a new leader tries again. If a stage raises as a whole, it is undo
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVarTuple
 
 from msgspec.structs import replace
 
@@ -15,8 +14,6 @@ from stackd.base.ids import ServiceId
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.faults import FAULT, describe_fault
 from stackd.engine.state.model import Service
-
-Arguments = TypeVarTuple("Arguments")
 
 
 class StageRunner:
@@ -26,7 +23,7 @@ class StageRunner:
         self.faults: dict[str, str] = {}
         self._draft = draft
 
-    def __call__(self, stage: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
+    def __call__[*Arguments](self, stage: Callable[[*Arguments], None], *arguments: *Arguments) -> None:
         """Run a stage. If it raises, undo its writes, keep those of the other stages, and report the error."""
         savepoint = self._draft.savepoint()
         try:

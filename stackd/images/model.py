@@ -6,7 +6,7 @@ Images are untrusted input: a document that violates its format is rejected.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -23,8 +23,6 @@ Digest = Annotated[str, msgspec.Meta(pattern=r"\Asha256:[0-9a-f]{64}\Z")]
 
 _REFERRER_ANNOTATIONS = {"io.containerd.manifest.subject", "vnd.docker.reference.digest"}
 """Annotations of an index entry that describes another image, such as a signature or an attestation."""
-
-T = TypeVar("T")
 
 
 class Platform(msgspec.Struct, frozen=True):
@@ -155,7 +153,7 @@ class Image(Record):
         return bool(self.digest) and not self.is_loaded  # an OCI archive has a digest too
 
 
-def parse_json(data: bytes, kind: type[T], what: str) -> T:
+def parse_json[T](data: bytes, kind: type[T], what: str) -> T:
     """Decode untrusted JSON as `kind`. Raises StackdError("image.malformed")."""
     try:
         return msgspec.json.decode(data, type=kind)

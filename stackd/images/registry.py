@@ -16,7 +16,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 from urllib.error import HTTPError
 
 from stackd.base.errors import Retry, StackdError
@@ -59,8 +59,6 @@ _ANY_MANIFEST = "manifest"
 _FINAL_STATUSES = (http.client.UNAUTHORIZED, http.client.NOT_FOUND)
 _CHUNK = 1 << 18
 _PROGRESS_INTERVAL_BYTES = 32 << 20
-
-T = TypeVar("T")
 
 
 def pull(
@@ -140,7 +138,7 @@ def verify_login(login: RegistryLogin, folder: Path | None = None) -> None:
             raise
 
 
-def _try_logins(
+def _try_logins[T](
     reference: ImageReference,
     folder: Path,
     login: RegistryLogin | None,
@@ -163,7 +161,7 @@ def _try_logins(
     return result
 
 
-def _try_endpoints(
+def _try_endpoints[T](
     reference: ImageReference,
     folder: Path,
     login: RegistryLogin | None,

@@ -15,11 +15,9 @@ import socket
 import struct
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 _SYSTEM_CALLS = {"x86_64": (0xC000003E, 54, 72), "aarch64": (0xC00000B7, 208, 25)}
 """The audit architecture and the numbers of setsockopt(2) and fcntl(2), by machine."""
@@ -30,7 +28,7 @@ _NUMBER, _ARCHITECTURE, _FIRST_ARGUMENT, _SECOND_ARGUMENT, _THIRD_ARGUMENT = 0, 
 _SUCCEED_WITHOUT_EFFECT, _ALLOW = 0x00050000, 0x7FFF0000
 
 
-def with_ignored_calls(spawn: Callable[[], T], access_log: int) -> T:
+def with_ignored_calls[T](spawn: Callable[[], T], access_log: int) -> T:
     """Call `spawn` under the filter, which its processes inherit. `access_log` is a file descriptor. The filter is installed in
     a temporary thread, so that it doesn't affect the daemon.
     """

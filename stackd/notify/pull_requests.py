@@ -9,7 +9,7 @@ import logging
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -21,7 +21,6 @@ from stackd.notify.http_post import Missing, NotModified, PostRequest, Reply, ex
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 PAGE_SIZE = 50
 MAX_PAGES = 20
@@ -263,7 +262,7 @@ class ForgeClient:
     def _comments_path(self, number: int) -> str:
         return f"/merge_requests/{number}/notes" if self._is_gitlab else f"/issues/{number}/comments"
 
-    def _pages(self, path: str, kind: type[list[T]], cache: DocumentCache) -> Iterator[T]:
+    def _pages[T](self, path: str, kind: type[list[T]], cache: DocumentCache) -> Iterator[T]:
         size = "per_page" if self._api.forge in (Forge.GITHUB, Forge.GITLAB) else "limit"
         for page in range(1, MAX_PAGES + 1):
             document = self._read(f"{path}{size}={PAGE_SIZE}&page={page}", kind, cache)
@@ -308,7 +307,7 @@ def _is_fork(pull: _GitHubPull) -> bool:
     return pull.head.repo is None or pull.base.repo is None or pull.head.repo.id != pull.base.repo.id
 
 
-def _decode(reply: Reply, kind: type[T]) -> T:
+def _decode[T](reply: Reply, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(reply.body, type=kind)
     except msgspec.MsgspecError as error:

@@ -8,12 +8,9 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Channel(Generic[T]):
+class Channel[T]:
     """A closable FIFO queue with a single consumer."""
 
     def __init__(self) -> None:
@@ -43,7 +40,7 @@ class Channel(Generic[T]):
             await self._changed.wait()
 
 
-class Broadcast(Generic[T]):
+class Broadcast[T]:
     """A current value whose changes are broadcast to any number of subscribers."""
 
     def __init__(self, initial: T) -> None:

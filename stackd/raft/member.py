@@ -19,7 +19,6 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from random import Random
-from typing import TypeVar
 
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.records import encode
@@ -39,8 +38,6 @@ from stackd.raft.ticket import NodeOutput, Ticket
 from stackd.raft.watchdog import Watchdog
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -389,7 +386,7 @@ class ClusterMember:
         self._enqueue(_Request(register, lambda: _fail(future, _not_running()), size))
         return future
 
-    def _call(self, function: Callable[[], T]) -> asyncio.Future[T]:
+    def _call[T](self, function: Callable[[], T]) -> asyncio.Future[T]:
         """Run `function` in the node's thread, and return a future for its result."""
         future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
@@ -433,6 +430,6 @@ def _not_running() -> Unavailable:
     return Unavailable("raft.closed", "the Raft member is not running")
 
 
-def _fail(future: asyncio.Future[T], error: StackdError) -> None:
+def _fail[T](future: asyncio.Future[T], error: StackdError) -> None:
     if not future.done():
         future.set_exception(error)

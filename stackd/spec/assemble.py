@@ -10,7 +10,6 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 import msgspec
 
@@ -46,8 +45,6 @@ from stackd.spec.read.ports import MAX_PORTS
 from stackd.spec.read.service import Base
 from stackd.spec.read.stack import Include, WrittenStack, read_base_service, read_stack
 from stackd.spec.side_files import SideFiles
-
-T = TypeVar("T")
 
 MAX_FILES = 64
 """Maximum number of stack files in one stack."""
@@ -389,7 +386,7 @@ class _Assembler:
             message = f"the stack publishes more than {MAX_PORTS} ports"
             self._problems.error("spec.limit.ports", message, self.sources.key(service.path), "publish fewer ports")
 
-    def _apply_merge_tags(self, lower: T, upper: Node) -> T:
+    def _apply_merge_tags[T](self, lower: T, upper: Node) -> T:
         """Return the base definition `lower` without the values that an overriding file's YAML tree, `upper`, tags with
         `!reset` or `!override`, so that a later merge does not keep them.
         """

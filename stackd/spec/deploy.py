@@ -7,7 +7,6 @@ from __future__ import annotations
 from collections.abc import Container, Mapping
 from enum import StrEnum
 from functools import cache
-from typing import TypeVar
 
 from msgspec.structs import asdict, replace
 
@@ -40,15 +39,13 @@ from stackd.spec.stack import (
 from stackd.spec.stack.service import UnlessData
 from stackd.spec.syntax import constraints, shorthand
 
-E = TypeVar("E", bound=StrEnum)
-
 GLOBAL_MODES = (ServiceMode.GLOBAL, ServiceMode.GLOBAL_JOB)
 JOB_MODES = (ServiceMode.REPLICATED_JOB, ServiceMode.GLOBAL_JOB)
 
 _DEFAULT_CPU_PERIOD_US = 100_000
 
 
-def enum_or_default(kind: type[E], text: str, default: E) -> E:
+def enum_or_default[E: StrEnum](kind: type[E], text: str, default: E) -> E:
     """Return the member of the enum `kind` named by `text`, or `default`. Invalid values were already reported during
     parsing.
     """

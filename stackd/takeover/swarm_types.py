@@ -5,7 +5,7 @@ The API omits empty values or sends null, and both map to the default here. A se
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -13,13 +13,11 @@ from stackd.base.errors import StackdError
 from stackd.spec.docker.api_object import ApiObject
 from stackd.spec.docker.swarm import Driver, Labels, ServiceSpec
 
-T = TypeVar("T")
-
 RawJson = Any
 """Decoded JSON that has not been validated yet."""
 
 
-def decode_response(raw: RawJson, form: type[T]) -> T:
+def decode_response[T](raw: RawJson, form: type[T]) -> T:
     """Convert Docker Engine's JSON to the type `form`. Raises StackdError `cli.import.answer` if it does not match."""
     try:
         return msgspec.convert(_without_null(raw), form)

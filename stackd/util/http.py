@@ -9,7 +9,7 @@ import urllib.error
 import urllib.parse
 import urllib.request
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 MAX_REQUESTS = 10
 """Most requests in one chain of redirects."""
@@ -23,8 +23,6 @@ _PUBLIC_HEADERS = ("Accept", "Range", "User-agent")
 
 _MAX_RETRY_AFTER_SECONDS = 7 * 86_400
 
-_Response = TypeVar("_Response")
-
 
 def opener(*, tls: ssl.SSLContext, use_proxy: bool) -> urllib.request.OpenerDirector:
     """Return a blocking HTTP client, which raises `urllib.error.HTTPError` for a redirect.
@@ -35,13 +33,13 @@ def opener(*, tls: ssl.SSLContext, use_proxy: bool) -> urllib.request.OpenerDire
     return urllib.request.build_opener(proxies, urllib.request.HTTPSHandler(context=tls), _NoRedirects())
 
 
-def follow_redirects(
-    send: Callable[[urllib.request.Request], _Response],
+def follow_redirects[Response](
+    send: Callable[[urllib.request.Request], Response],
     request: urllib.request.Request,
     *,
     is_private: bool = False,
     allows_plain: bool = False,
-) -> _Response:
+) -> Response:
     """Send a request, and follow its redirects. One that isn't followed raises `urllib.error.HTTPError`.
 
     Credentials stay with their origin: another one gets only the public headers, and never a request that has a body or

@@ -7,11 +7,8 @@ import heapq
 from bisect import bisect_right
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from operator import itemgetter
-from typing import TypeVar
 
-T = TypeVar("T")
-
-Blocks = AsyncGenerator[Sequence[tuple[int, T]]]
+type Blocks[T] = AsyncGenerator[Sequence[tuple[int, T]]]
 """A stream of blocks of items, each with its time. Blocks may be empty."""
 
 BATCH_ITEMS = 512
@@ -21,7 +18,7 @@ BATCH_BYTES = 1 << 18
 _time = itemgetter(0)
 
 
-async def merge_by_time(streams: Sequence[tuple[int, Blocks[T]]]) -> AsyncGenerator[list[tuple[int, T]]]:
+async def merge_by_time[T](streams: Sequence[tuple[int, Blocks[T]]]) -> AsyncGenerator[list[tuple[int, T]]]:
     """Yield the items of all streams in time order, in lists of up to BATCH_ITEMS, and close the streams.
 
     Each stream comes with the time of its first item, or 0 if that is unknown. It isn't started before the merge reaches that
@@ -64,7 +61,7 @@ async def merge_by_time(streams: Sequence[tuple[int, Blocks[T]]]) -> AsyncGenera
             await stream.aclose()
 
 
-def in_batches(items: Sequence[T], size: Callable[[T], int]) -> Iterator[Sequence[T]]:
+def in_batches[T](items: Sequence[T], size: Callable[[T], int]) -> Iterator[Sequence[T]]:
     """Split items into batches of up to BATCH_ITEMS. A batch also ends with the item that takes it past BATCH_BYTES."""
     start = total = 0
     for end, item in enumerate(items, start=1):

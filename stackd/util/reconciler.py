@@ -7,17 +7,15 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Generic, TypeVar
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 RETRY_SECONDS = 2.0
 """Delay before the next reconcile pass if the callback that normally computes that delay raises an exception."""
 
 
-class ReconcilerThread(Generic[T]):
+class ReconcilerThread[T]:
     """A background thread that calls `reconcile` after each submitted update, and on a timer to repair drift. Thread-safe.
 
     `reconcile` takes the queued updates with `drain` and applies them. Its argument is False if only the timer started the

@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-async def shielded(work: Awaitable[T]) -> T:
+async def shielded[T](work: Awaitable[T]) -> T:
     """Return the result of `work`, and leave it running if the caller is cancelled.
 
     `asyncio.shield` would then log any failure of the work as unhandled, even if other code handles it.
@@ -20,7 +17,7 @@ async def shielded(work: Awaitable[T]) -> T:
     return future.result()
 
 
-async def in_thread(function: Callable[[], T]) -> T:
+async def in_thread[T](function: Callable[[], T]) -> T:
     """Run a blocking call in a thread. On cancellation, wait for the call, so that it cannot take effect later."""
     work = asyncio.ensure_future(asyncio.to_thread(function))
     try:

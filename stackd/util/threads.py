@@ -5,12 +5,9 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def run_detached(call: Callable[[], T], name: str) -> Future[T]:
+def run_detached[T](call: Callable[[], T], name: str) -> Future[T]:
     """Run `call` in a new daemon thread, and return a future for its result or exception.
 
     Unlike a thread pool, the thread isn't joined at exit. The future can't be cancelled, so several callers can share it.

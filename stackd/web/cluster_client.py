@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
-from stackd.api.rpc.method import A, Q, Streaming, Unary
+from stackd.api.rpc.method import Streaming, Unary
 from stackd.api.transport.client import ResponseStream
 from stackd.base.errors import StackdError
 
@@ -19,11 +19,11 @@ pauses, so no messages are dropped.
 
 
 class ClusterClient(Protocol):
-    async def call(self, method: Unary[Q, A], request: Q) -> A:
+    async def call[Q, A](self, method: Unary[Q, A], request: Q) -> A:
         """Make a unary call. Raises the StackdError returned by the cluster, or Unavailable."""
         ...
 
-    def stream(self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+    def stream[Q, A](self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
         """Make a streaming call and yield its responses. Raises the same errors as `call`."""
         ...
 
@@ -31,8 +31,8 @@ class ClusterClient(Protocol):
 class Daemon(Protocol):
     """A blocking daemon client. Implemented by `stackd.api.transport.client.Client`."""
 
-    def call(self, method: Unary[Q, A], request: Q) -> A: ...
-    def stream(self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]: ...
+    def call[Q, A](self, method: Unary[Q, A], request: Q) -> A: ...
+    def stream[Q, A](self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]: ...
 
 
 Connect = Callable[[], AbstractContextManager[Daemon]]
@@ -46,14 +46,14 @@ class ThreadedClusterClient:
     def __init__(self, connect: Connect) -> None:
         self._connect = connect
 
-    async def call(self, method: Unary[Q, A], request: Q) -> A:
+    async def call[Q, A](self, method: Unary[Q, A], request: Q) -> A:
         def blocking_call() -> A:
             with self._connect() as daemon:
                 return daemon.call(method, request)
 
         return await asyncio.to_thread(blocking_call)
 
-    async def stream(self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+    async def stream[Q, A](self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
         reader = _StreamReader(self._connect, method, request)
         threading.Thread(target=reader.run, daemon=True).start()
         try:

@@ -7,11 +7,9 @@ import enum
 import re
 from collections.abc import Iterator
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-
-T = TypeVar("T")
 
 NUMBERS = (0, 1, -1, 3, 1001, 65535, 65536, 2**24, 2**31 - 1, 2**32, 2**63 - 1, 2**63, 2**64 - 1, -(2**63))
 """Integers that MessagePack can carry."""
@@ -57,7 +55,7 @@ def _places(value: Any) -> Iterator[tuple[Any, Any]]:
             yield from _places(value[key])
 
 
-def odd_record(random: Random, record: T) -> T:
+def odd_record[T](random: Random, record: T) -> T:
     """Return a copy of a record or RPC message with one number or string replaced. All types stay valid."""
     return _replaced(random, record, random.choice(list(_leaves(record, ()))))  # type: ignore[no-any-return]
 

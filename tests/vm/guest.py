@@ -16,13 +16,11 @@ import time
 from collections.abc import Callable
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.main import run as run_cli
 from tests.vm.image import GATEWAY, SUBNET, Image, mac_address
-
-T = TypeVar("T")
 
 NAMESPACE = "stackd-test-vm"
 AS_NEIGHBOR = ("nsenter", f"--net=/run/netns/{NAMESPACE}")
@@ -39,7 +37,7 @@ _KERNEL_OPTIONS += " norandmaps"
 _KERNEL_OPTIONS += " tsc=reliable"
 
 
-def eventually(check: Callable[[], T]) -> T:
+def eventually[T](check: Callable[[], T]) -> T:
     """Call `check` until none of its assertions fails, and return its result."""
     deadline = time.monotonic() + PATIENCE_SECONDS
     while True:

@@ -11,7 +11,6 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from stackd.agent.builds.export import ExportedImage, LayerDigests, export_image
 from stackd.agent.builds.guard import DiskFull, HostGuard
@@ -32,8 +31,6 @@ from stackd.images.logins import registry_of
 from stackd.spec.builds.dockerfile import fetched_images, frontend_of
 from stackd.util.retry import first_of, wait_event
 from stackd.util.threads import run_detached
-
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -347,7 +344,7 @@ class NodeBuild:
         existing = existing_images(environment, needed, self._order.logins)
         return tuple(image for image in needed if image not in existing)
 
-    async def _supervise(self, running: asyncio.Future[T], guard: HostGuard) -> None:
+    async def _supervise[T](self, running: asyncio.Future[T], guard: HostGuard) -> None:
         """Wait for Docker. Raises StackdError if it must be stopped."""
         while not running.done():
             self._check_wanted()
@@ -377,6 +374,6 @@ def _check_refusals(docker: ImageBuild, refusals: Mapping[str, str]) -> None:
             raise StackdError("build.failed", f"cannot pull {image}: {refusal}", hint=hint)
 
 
-async def _in_thread(call: Callable[..., T], *arguments: object) -> T:
+async def _in_thread[T](call: Callable[..., T], *arguments: object) -> T:
     """Make a blocking call that doesn't delay the daemon's exit."""
     return await asyncio.wrap_future(run_detached(partial(call, *arguments), "build"))

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from stackd.base.records import Record
 
@@ -28,17 +28,13 @@ class QueryResponse(Record, kw_only=True):
     request: int = 0
 
 
-Q = TypeVar("Q", bound=QueryRequest)
-A = TypeVar("A", bound=QueryResponse)
-S = TypeVar("S")
-
-Handler = Callable[[S, Q], Coroutine[Any, Any, A]]
+type Handler[S, Q: QueryRequest, A: QueryResponse] = Callable[[S, Q], Coroutine[Any, Any, A]]
 
 _QUERY_ATTRIBUTE = "_query"
 
 
 @dataclass(frozen=True)
-class Query(Generic[Q, A]):
+class Query[Q: QueryRequest, A: QueryResponse]:
     """A request and its response. If it has a `feature`, it is sent only to an agent that advertises that. A query that
     the previous release lacks needs one, because a message that an agent can't decode ends its session.
     """
@@ -50,12 +46,12 @@ class Query(Generic[Q, A]):
     def is_supported(self, node_features: Collection[str]) -> bool:
         return not self.feature or self.feature in node_features
 
-    def handler(self, method: Handler[S, Q, A]) -> Handler[S, Q, A]:
+    def handler[S](self, method: Handler[S, Q, A]) -> Handler[S, Q, A]:
         """Mark a method as the one that answers this query on a node."""
         setattr(method, _QUERY_ATTRIBUTE, self)
         return method
 
 
-def query_handlers(owner: type[S]) -> dict[type[QueryRequest], Handler[S, QueryRequest, QueryResponse]]:
+def query_handlers[S](owner: type[S]) -> dict[type[QueryRequest], Handler[S, QueryRequest, QueryResponse]]:
     """Collect the marked methods of a class, keyed by the type of request that each one answers."""
     return {query.request: method for method in vars(owner).values() if (query := getattr(method, _QUERY_ATTRIBUTE, None))}

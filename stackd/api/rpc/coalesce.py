@@ -4,13 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from itertools import islice
-from typing import Generic, TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
-class CoalescingQueue(Generic[K, V]):
+class CoalescingQueue[K, V]:
     """A queue that holds only the newest value for each key."""
 
     def __init__(self) -> None:

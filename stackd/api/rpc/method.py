@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar
 
 import msgspec
 
@@ -70,12 +70,8 @@ class Caller(Record):
         return self.role.allows(UserRole.DEPLOYER)
 
 
-Q = TypeVar("Q")
-A = TypeVar("A")
-
-
 @dataclass(frozen=True, slots=True, eq=False)
-class Method(Generic[Q, A]):
+class Method[Q, A]:
     """An RPC method, either `Unary` or `Streaming`. `full_name` is the service and method name, such as `Control.Scale`. The
     receiving daemon handles `local` methods, and the leader handles all others.
 
@@ -112,13 +108,13 @@ class Method(Generic[Q, A]):
 AnyMethod = Method[Any, Any]
 
 
-class Unary(Method[Q, A]):
+class Unary[Q, A](Method[Q, A]):
     """An RPC method that returns one `response`."""
 
     __slots__ = ()
 
 
-class Streaming(Method[Q, A]):
+class Streaming[Q, A](Method[Q, A]):
     """An RPC method that returns a stream of `response` messages, with no timeout."""
 
     __slots__ = ()

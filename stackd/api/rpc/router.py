@@ -9,14 +9,12 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, aclosing, nullcontext
-from typing import Any, Protocol, TypeVar, overload
+from typing import Any, Protocol, overload
 
 from stackd.api.rpc import codec
-from stackd.api.rpc.method import A, AnyMethod, Caller, Q, Streaming, Unary
+from stackd.api.rpc.method import AnyMethod, Caller, Streaming, Unary
 from stackd.api.rpc.metrics import LEADER, CallObserver, CallTimer
 from stackd.base.errors import StackdError, Unavailable
-
-S = TypeVar("S")
 
 Handlers = dict[AnyMethod, Callable[[Any, Caller], Any]]
 
@@ -25,11 +23,11 @@ _METHOD_ATTRIBUTE = "_answers"
 
 
 @overload
-def handles(
+def handles[Q, A, S](
     method: Unary[Q, A],
 ) -> Callable[[Callable[[S, Q, Caller], Coroutine[Any, Any, A]]], Callable[[S, Q, Caller], Coroutine[Any, Any, A]]]: ...
 @overload
-def handles(
+def handles[Q, A, S](
     method: Streaming[Q, A],
 ) -> Callable[[Callable[[S, Q, Caller], AsyncIterator[A]]], Callable[[S, Q, Caller], AsyncIterator[A]]]: ...
 def handles(method: AnyMethod) -> Callable[[Any], Any]:
@@ -129,12 +127,12 @@ class RpcRouter:
         )
         self._on_call = called
 
-    async def call(self, method: Unary[Q, A], request: Q, caller: Caller) -> A:
+    async def call[Q, A](self, method: Unary[Q, A], request: Q, caller: Caller) -> A:
         """Call a unary method and return its response. Raises the call's StackdError, or Unavailable."""
         response: A = codec.decode(await self.answer(method, codec.encode_request(request), lambda: caller), method.response)
         return response
 
-    async def stream(self, method: Streaming[Q, A], request: Q, caller: Caller) -> AsyncGenerator[A]:
+    async def stream[Q, A](self, method: Streaming[Q, A], request: Q, caller: Caller) -> AsyncGenerator[A]:
         """Call a streaming RPC method and yield its responses. Raises the call's StackdError, or Unavailable."""
         async with aclosing(self.answer_stream(method, codec.encode_request(request), lambda: caller)) as payloads:
             async for payload in payloads:

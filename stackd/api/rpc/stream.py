@@ -9,14 +9,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from stackd.base.errors import Unavailable
-
-In = TypeVar("In")
-Out = TypeVar("Out")
-InCo = TypeVar("InCo", covariant=True)
-OutContra = TypeVar("OutContra", contravariant=True)
 
 QUEUE_LIMIT = 1024
 """Maximum number of queued messages per direction. Beyond it the sender blocks, which bounds memory with a slow reader."""
@@ -29,14 +24,14 @@ class StreamClosed(Unavailable):
         super().__init__("api.stream.closed", why)
 
 
-class Stream(Protocol[InCo, OutContra]):
+class Stream[In, Out](Protocol):
     """One end of a stream: receives `In`, sends `Out`."""
 
-    async def receive(self) -> InCo:
+    async def receive(self) -> In:
         """Return the next message. Raises StreamClosed at the end of the stream."""
         ...
 
-    async def send(self, message: OutContra) -> None:
+    async def send(self, message: Out) -> None:
         """Send a message, blocking while the peer is slow. Raises StreamClosed if the stream is closed."""
         ...
 
@@ -76,7 +71,7 @@ class _Pipe:
             self._changed.notify_all()
 
 
-class MemoryStream(Generic[In, Out]):
+class MemoryStream[In, Out]:
     """One end of an in-memory stream."""
 
     def __init__(self, incoming: _Pipe, outgoing: _Pipe) -> None:

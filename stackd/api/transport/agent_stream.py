@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import grpc
 import grpc.aio
@@ -22,8 +22,6 @@ from stackd.util.shielding import shielded
 CLOSE_SECONDS = 1.0
 """Time to wait for the manager to end its half of the gRPC call after an agent closes its session."""
 
-In = TypeVar("In")
-Out = TypeVar("Out")
 
 _METHOD = "Session"
 
@@ -33,7 +31,7 @@ call ends when the handler returns.
 """
 
 
-class _CallStream(Generic[In, Out]):
+class _CallStream[In, Out]:
     """Base class of both ends of the gRPC stream between an agent and a manager. It encodes messages, serializes writes and
     translates gRPC errors.
     """

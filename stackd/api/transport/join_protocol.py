@@ -20,7 +20,7 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 
@@ -157,7 +157,6 @@ class Denied(msgspec.Struct, frozen=True, kw_only=True, tag="denied"):
 AnyJoinRequest = RootRequest | JoinRequest | RenewalRequest | OidcLoginRequest
 AnyJoinResponse = RootResponse | JoinResponse | Redirect | Denied | OidcLoginResponse
 
-R = TypeVar("R", JoinResponse, OidcLoginResponse)
 
 _encode = msgspec.msgpack.Encoder().encode
 _request_decoder: msgspec.msgpack.Decoder[AnyJoinRequest] = msgspec.msgpack.Decoder(AnyJoinRequest)
@@ -314,7 +313,7 @@ def _known(roots: bytes) -> Callable[[str], Awaitable[bytes]]:
     return roots_at
 
 
-async def _request_from_leader(
+async def _request_from_leader[R: (JoinResponse, OidcLoginResponse)](
     address: str,
     request: AnyJoinRequest,
     roots_at: Callable[[str], Awaitable[bytes]],

@@ -14,7 +14,7 @@ import grpc.aio
 
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.rpc import codec
-from stackd.api.rpc.method import A, Q, Streaming, Unary
+from stackd.api.rpc.method import Streaming, Unary
 from stackd.api.transport.agent_stream import ClientStream, open_session
 from stackd.api.transport.mtls import TlsMaterial, secure_channel, unreachable
 from stackd.base.errors import Unavailable
@@ -60,7 +60,7 @@ async def open_node_stream(address: str, material: TlsMaterial) -> NodeStream:
         raise
 
 
-async def call_manager(address: str, material: TlsMaterial, method: Unary[Q, A], request: Q) -> A:
+async def call_manager[Q, A](address: str, material: TlsMaterial, method: Unary[Q, A], request: Q) -> A:
     """Call a unary method on the manager at `address`, which forwards it to the leader if necessary. Raises the manager's
     StackdError, or Unavailable("api.manager.unreachable").
     """
@@ -73,7 +73,7 @@ async def call_manager(address: str, material: TlsMaterial, method: Unary[Q, A],
     return response
 
 
-async def stream(address: str, material: TlsMaterial, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+async def stream[Q, A](address: str, material: TlsMaterial, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
     """Call a streaming method on the manager at `address` and yield its responses. Raises the manager's StackdError, or
     Unavailable.
     """

@@ -29,7 +29,7 @@ from stackd.security.identity import NodeKey
 from stackd.util.http import opener, tls_context
 
 if TYPE_CHECKING:
-    from stackd.api.rpc.method import A, Q, Streaming, Unary
+    from stackd.api.rpc.method import Streaming, Unary
     from stackd.api.transport.client import ResponseStream
     from stackd.api.transport.ssh_tunnel import SshRoute, SshTunnel
 
@@ -48,8 +48,8 @@ _MAX_TOKEN_BYTES = 32 * 1024
 
 
 class _Client(Protocol):
-    def call(self, method: Unary[Q, A], request: Q) -> A: ...
-    def stream(self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]: ...
+    def call[Q, A](self, method: Unary[Q, A], request: Q) -> A: ...
+    def stream[Q, A](self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]: ...
     def close(self) -> None: ...
 
 
@@ -134,10 +134,10 @@ class RenewingDaemon:
         self._clients: dict[TlsMaterial, _Client] = {}
         self._current()
 
-    def call(self, method: Unary[Q, A], request: Q) -> A:
+    def call[Q, A](self, method: Unary[Q, A], request: Q) -> A:
         return self._current().call(method, request)
 
-    def stream(self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]:
+    def stream[Q, A](self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]:
         return self._current().stream(method, request)
 
     def close(self) -> None:

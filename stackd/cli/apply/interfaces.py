@@ -7,14 +7,14 @@ from contextlib import AbstractContextManager
 from typing import Protocol
 
 from stackd.api.control.service import ApplyRequest
-from stackd.api.rpc.method import A, Q, Unary
+from stackd.api.rpc.method import Unary
 from stackd.api.views import WarningView
 from stackd.cli.stack_files import StackLoadResult
 from stackd.cli.wait.verdict import RolloutExpectation
 
 
 class Cluster(Protocol):
-    def call(self, method: Unary[Q, A], request: Q) -> A: ...
+    def call[Q, A](self, method: Unary[Q, A], request: Q) -> A: ...
 
 
 class User(Protocol):

@@ -7,13 +7,13 @@ from typing import Any
 
 import click
 
-from stackd.cli.core.options import DURATION, SIZE, Decorated
+from stackd.cli.core.options import DURATION, SIZE
 from stackd.spec.cluster_file.columns import Key, Kind
 
 _TYPES = {Kind.INTEGER: int, Kind.DURATION: DURATION, Kind.SIZE: SIZE}
 
 
-def key_option(key: Key, *names: str, **overrides: Any) -> Callable[[Decorated], Decorated]:
+def key_option[Decorated: Callable[..., Any]](key: Key, *names: str, **overrides: Any) -> Callable[[Decorated], Decorated]:
     """Return the option that sets what `key` declares. `names` and `overrides` are passed on to click."""
     derived: dict[str, Any] = {
         "type": click.Choice(key.choices) if key.choices else _TYPES.get(key.kind),

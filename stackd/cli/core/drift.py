@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import click
 
-from stackd.api.rpc.method import A, Empty, Q, Unary
+from stackd.api.rpc.method import Empty, Unary
 from stackd.api.transport.client import Client
 from stackd.base.errors import StackdError, Unavailable
 
@@ -23,7 +23,7 @@ DECLARABLE = frozenset(
 class DriftReportingClient(Client):
     """A client that prints the differences from the cluster file that each of its calls causes."""
 
-    def call(self, method: Unary[Q, A], request: Q) -> A:
+    def call[Q, A](self, method: Unary[Q, A], request: Q) -> A:
         if method.name not in DECLARABLE:
             return super().call(method, request)
         from stackd.api.control.cluster_file import DRIFT, DriftView

@@ -22,7 +22,7 @@ from stackd.base.time import Instant
 from stackd.cli.core.empty_values import check_context_variable
 
 if TYPE_CHECKING:
-    from stackd.api.rpc.method import A, Q, Streaming, Unary
+    from stackd.api.rpc.method import Streaming, Unary
     from stackd.api.transport.client import ResponseStream
     from stackd.api.transport.contexts import Context
     from stackd.api.transport.mtls import TlsMaterial
@@ -40,8 +40,8 @@ _FIRST_STEPS = (
 class Daemon(Protocol):
     """The daemon client interface used by commands. Implemented by `stackd.api.transport.client.Client`."""
 
-    def call(self, method: Unary[Q, A], request: Q) -> A: ...
-    def stream(self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]: ...
+    def call[Q, A](self, method: Unary[Q, A], request: Q) -> A: ...
+    def stream[Q, A](self, method: Streaming[Q, A], request: Q) -> ResponseStream[A]: ...
     def close(self) -> None: ...
 
 

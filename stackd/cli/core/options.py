@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -17,8 +17,6 @@ from stackd.base.errors import StackdError
 from stackd.base.time import DAY, HOUR, MILLISECOND, MINUTE, SECOND, Duration
 from stackd.cli.core.invocation import Invocation
 from stackd.cli.stack_selection import SelectionError, StackSelection
-
-Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 _UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "h": HOUR, "d": DAY}
 _DURATION = re.compile(r"(?:\d+(?:\.\d+)?(?:ms|s|m|h|d))+")
@@ -112,7 +110,7 @@ def _remember_context(ctx: click.Context, param: click.Parameter, value: str | N
         ctx.ensure_object(Invocation).context = value
 
 
-def output_option(*formats: str) -> Callable[[Decorated], Decorated]:
+def output_option[Decorated: Callable[..., Any]](*formats: str) -> Callable[[Decorated], Decorated]:
     """Return a decorator that adds an `-o` output format option to a command; the first of `formats` is the default. The option
     is parsed before all others, so that errors in those are printed in the chosen format too.
     """
@@ -139,12 +137,12 @@ def output_option(*formats: str) -> Callable[[Decorated], Decorated]:
     return decorate
 
 
-def host_option(command: Decorated) -> Decorated:
+def host_option[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add the options that select a daemon: `--host`, `--context` and `--data-dir`."""
     return address_options(_DATA_DIR_AS_HOST(command))
 
 
-def address_options(command: Decorated) -> Decorated:
+def address_options[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add `--host` and `--context` to a command. They default to $STACKD_HOST and $STACKD_CONTEXT."""
     host = click.option(
         "--host",
@@ -164,7 +162,7 @@ def address_options(command: Decorated) -> Decorated:
     return host(context(command))
 
 
-def local_host_option(command: Decorated) -> Decorated:
+def local_host_option[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add `--host` to a command that only works with the local daemon."""
     return click.option(
         "--host",
@@ -183,7 +181,7 @@ def _mark_default(context: click.Context, parameter: click.Parameter, value: int
     return DefaultTimeout(value) if context.get_parameter_source("timeout") is click.core.ParameterSource.DEFAULT else value
 
 
-def timeout_option(command: Decorated) -> Decorated:
+def timeout_option[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add `--timeout` to a command that waits for a rollout."""
     return click.option(
         "--timeout",
@@ -195,7 +193,7 @@ def timeout_option(command: Decorated) -> Decorated:
     )(command)
 
 
-def resolve_option(command: Decorated) -> Decorated:
+def resolve_option[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add `--resolve-image` to a command that deploys stacks."""
     return click.option(
         "--resolve-image",
@@ -205,7 +203,7 @@ def resolve_option(command: Decorated) -> Decorated:
     )(command)
 
 
-def wait_options(command: Decorated) -> Decorated:
+def wait_options[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add `--detach` and `--timeout` to a command that starts a rollout."""
     detach = click.option(
         "-d", "--detach", is_flag=True, help="Exit immediately instead of waiting for the change to complete."
@@ -297,7 +295,7 @@ def path_arguments(command: Callable[..., Any]) -> Callable[..., Any]:
     return click.argument("more_paths", nargs=-1, metavar="[PATH]...", type=click.Path(readable=False))(wrapper)
 
 
-def override_option(command: Decorated) -> Decorated:
+def override_option[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add the `--override` flag, which lets a command change an object by hand even though it is kept in sync with a git
     repository or directory.
     """
@@ -308,7 +306,7 @@ def override_option(command: Decorated) -> Decorated:
     )(command)
 
 
-def in_place_option(command: Decorated) -> Decorated:
+def in_place_option[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add `--in-place`, which takes over stacks that Compose or Swarm is already running."""
     return click.option(
         "--in-place",

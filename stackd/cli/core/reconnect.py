@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Generator, Iterable
-from typing import TypeVar
 
 from stackd.base.errors import Unavailable
-
-T = TypeVar("T")
 
 RECONNECT_TIMEOUT_SECONDS = 20.0
 """Maximum time to keep reconnecting. This is long enough for a manager restart or a leader election."""
 RETRY_SECONDS = 0.5
 
 
-def stream_with_reconnect(
+def stream_with_reconnect[T](
     connect: Callable[[], Iterable[T]], *, deadline: float | None = None, known: bool = True
 ) -> Generator[T]:
     """Yield the items of the stream that `connect` opens, reconnecting whenever the connection is lost.

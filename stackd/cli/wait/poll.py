@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from stackd.base.errors import Unavailable
 from stackd.base.time import SECOND, Duration
@@ -20,13 +19,11 @@ from stackd.cli.core.invocation import Invocation
 from stackd.cli.wait.progress import create_display
 from stackd.cli.wait.waiter import Report, follow
 
-T = TypeVar("T")
-
 POLL_INTERVAL_SECONDS = 0.3
 """Default interval between polls: responsive for the user, and little load for a manager."""
 
 
-def poll_until(check: Callable[[], T | None], timeout_seconds: float, interval_seconds: float) -> T | None:
+def poll_until[T](check: Callable[[], T | None], timeout_seconds: float, interval_seconds: float) -> T | None:
     """Call `check` until it returns a true value, and return that value, or None on timeout.
 
     `check` is called at least once, and its exceptions propagate. Pass `math.inf` to wait indefinitely.
@@ -67,7 +64,7 @@ def poll_reports(poll: Callable[[], PollResult], timeout: Duration, hint: str) -
     raise RolloutTimedOut("cli.wait.timeout", "; ".join(("timed out", *lines.values())), hint=hint)
 
 
-def polls(poll: Callable[[], T], timeout: Duration) -> Generator[T]:
+def polls[T](poll: Callable[[], T], timeout: Duration) -> Generator[T]:
     """Yield the results of `poll` until the timeout. Unavailable is retried, because a leader election may be in progress."""
     deadline = time.monotonic() + timeout / SECOND if timeout else math.inf
     while True:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from stackd.api.rpc.method import A, Caller, Q, Unary
+from stackd.api.rpc.method import Caller, Unary
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import Unavailable
 
@@ -18,7 +18,7 @@ _RETRYABLE_CODES = ("manager.no_leader", "daemon.changing")
 """Error codes which mean that the call was never executed, so it is safe to retry."""
 
 
-async def call_leader(
+async def call_leader[Q, A](
     calls: Callable[[], RpcRouter], method: Unary[Q, A], request: Q, caller: Caller, *, changes: bool = True
 ) -> A:
     """Call the leader, retrying during an election. A call that `changes` state isn't retried if it may have been executed.

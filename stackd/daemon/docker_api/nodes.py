@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import enum
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,8 +18,6 @@ from stackd.docker_api.errors import OUT_OF_SEQUENCE
 from stackd.docker_api.request import DockerApiRequest
 from stackd.engine.state.values import Availability, Role
 from stackd.http.messages import HttpError
-
-W = TypeVar("W", bound=enum.StrEnum)
 
 _DEMOTION_POLL_SECONDS = 0.2
 
@@ -66,7 +64,7 @@ async def remove_node(calls: Callable[[], RpcRouter], current: Any, caller: Call
         await asyncio.sleep(_DEMOTION_POLL_SECONDS)
 
 
-def _changed(kind: type[W], current: str, desired: str) -> W | None:
+def _changed[W: enum.StrEnum](kind: type[W], current: str, desired: str) -> W | None:
     """Parse the requested enum value, or return None if it equals the current one."""
     if desired == current:
         return None

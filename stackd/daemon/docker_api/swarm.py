@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -57,8 +57,6 @@ from stackd.engine.state.model import Cluster
 from stackd.engine.state.values import SYSTEM, Availability, Role
 from stackd.http.messages import HttpError
 from stackd.net.constants import DEFAULT_VXLAN_PORT
-
-T = TypeVar("T")
 
 Read = Callable[[str], Awaitable[Any]]
 """Function that returns the decoded JSON response to a Docker API GET request for a path such as `swarm`."""
@@ -263,7 +261,7 @@ class SwarmHandlers:
             await call_leader(self._cluster, SET_AUTOLOCK, AutolockRequest(on=change.autolock), caller)
 
 
-def _decode_body(body: bytes, form: type[T]) -> T:
+def _decode_body[T](body: bytes, form: type[T]) -> T:
     """Decode a JSON request body, ignoring null fields. Raises HttpError(400)."""
     data = {name: value for name, value in decode_json_object(body).items() if value is not None}
     try:

@@ -4,7 +4,7 @@ address.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from stackd.api.cluster import (
     ATTACH_CONTAINER,
@@ -26,9 +26,6 @@ from stackd.daemon.roles.supervisor import Supervisor
 if TYPE_CHECKING:
     from stackd.agent.executor.docker.attached_containers import AttachedContainers
     from stackd.agent.executor.docker.executor import DockerExecutor
-
-Q = TypeVar("Q")
-A = TypeVar("A")
 
 
 class EndpointRequest(NamedTuple):
@@ -109,7 +106,7 @@ async def detach(supervisor: Supervisor, request: AttachRequest, caller: Caller)
     return await _call_cluster(supervisor, DETACH_CONTAINER, cluster_request, caller)
 
 
-async def _call_cluster(supervisor: Supervisor, method: Unary[Q, A], request: Q, caller: Caller) -> A:
+async def _call_cluster[Q, A](supervisor: Supervisor, method: Unary[Q, A], request: Q, caller: Caller) -> A:
     """Make an RPC call to the cluster's managers. A worker calls a manager with its own node certificate, and a manager makes
     the call as `caller`.
     """

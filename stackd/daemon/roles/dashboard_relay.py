@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
 
 from stackd.api.dashboard_relay import RELAY_DASHBOARD, RelayedRequest, ResponsePart
-from stackd.api.rpc.method import A, Caller, Q, Unary
+from stackd.api.rpc.method import Caller, Unary
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
 from stackd.daemon.roles.base import Role
@@ -50,7 +50,7 @@ class ManagerChannels:
             return client.stream_from(manager, RELAY_DASHBOARD, request)
         raise Unavailable("daemon.changing", "this node is changing its role")
 
-    async def call(self, method: Unary[Q, A], request: Q) -> A:
+    async def call[Q, A](self, method: Unary[Q, A], request: Q) -> A:
         """Call the leader, through this node if it is a manager. Raises the call's StackdError, or Unavailable."""
         if (role := self._role()) is not None and is_manager(role):
             return await role.calls.call(method, request, self._caller)

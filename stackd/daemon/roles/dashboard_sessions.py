@@ -12,7 +12,7 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 
 from stackd.api.control.sign_ins import REVOKE_SIGN_INS, USE_SIGN_IN, SignInsRequest, UseSignInRequest
-from stackd.api.rpc.method import A, Caller, Q, Streaming, Unary
+from stackd.api.rpc.method import Caller, Streaming, Unary
 from stackd.api.rpc.router import RpcRouter
 from stackd.base.errors import NotFound, Unavailable
 from stackd.base.ids import NodeId
@@ -61,10 +61,10 @@ class UserClient:
             sign_in=sign_in.id if sign_in else "",
         )
 
-    async def call(self, method: Unary[Q, A], request: Q) -> A:
+    async def call[Q, A](self, method: Unary[Q, A], request: Q) -> A:
         return await self._manager.calls().call(method, request, self._caller)
 
-    async def stream(self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+    async def stream[Q, A](self, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
         async with aclosing(self._manager.calls().stream(method, request, self._caller)) as items:
             async for item in items:
                 yield item

@@ -22,7 +22,7 @@ from stackd.api.content import CONTENT_METHODS, FREE_CONTENTS, HOLD_CONTENTS
 from stackd.api.control.methods import METHODS
 from stackd.api.dashboard_relay import RELAY_DASHBOARD
 from stackd.api.directories import DIRECTORY_METHODS
-from stackd.api.rpc.method import A, Empty, Q, Unary
+from stackd.api.rpc.method import Empty, Unary
 from stackd.api.rpc.metrics import CallObserver
 from stackd.api.rpc.router import RpcRouter, handlers_of
 from stackd.api.rpc.stream import Stream, memory_pair
@@ -381,7 +381,7 @@ async def run_manager(
         await member.close()
 
 
-def _make_peer_client(network: ManagerNetwork | None, method: Unary[Q, A]) -> Callable[[str, Q], Awaitable[A]]:
+def _make_peer_client[Q, A](network: ManagerNetwork | None, method: Unary[Q, A]) -> Callable[[str, Q], Awaitable[A]]:
     """Return a function that calls `method` on the manager at an address."""
 
     async def call(address: str, request: Q) -> A:

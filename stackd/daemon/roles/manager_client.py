@@ -12,7 +12,7 @@ from contextlib import aclosing
 
 from stackd.api.agent.messages import DUPLICATE_NODE, FromAgent, FromManager, Goodbye
 from stackd.api.content import FETCH_CONTENT, FetchContentRequest
-from stackd.api.rpc.method import A, Q, Streaming, Unary
+from stackd.api.rpc.method import Streaming, Unary
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.transport.node_client import call_manager, open_node_stream, stream
@@ -104,7 +104,7 @@ class ManagerClient:
                 self._leader = ""
         raise last
 
-    async def call(self, method: Unary[Q, A], request: Q) -> A:
+    async def call[Q, A](self, method: Unary[Q, A], request: Q) -> A:
         """Call a unary method on the first reachable manager. Raises the manager's error, or Unavailable if none is
         reachable.
         """
@@ -116,7 +116,7 @@ class ManagerClient:
                 last = error
         raise last
 
-    def stream_from(self, address: str, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+    def stream_from[Q, A](self, address: str, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
         """Call a streaming method on one manager."""
         return stream(address, self._material(), method, request)
 

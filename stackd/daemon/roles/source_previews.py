@@ -11,7 +11,6 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
-from typing import ParamSpec, TypeVar
 
 from stackd.base.errors import Refused, StackdError
 from stackd.content.archive import ROOT
@@ -31,9 +30,6 @@ MAX_COMPARED_ARCHIVE_BYTES = 16 * 1024 * 1024
 
 Both versions are read into memory.
 """
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 class MirrorPreviews:
@@ -71,11 +67,11 @@ class MirrorPreviews:
     def _with_remote_access(self, source: Source, origin: GitSource, snapshot: SourceSnapshot) -> SourceSnapshot:
         """Let the snapshot's lookups fetch after `read` has returned, which closes the credentials and frees the mirror."""
 
-        def reopening(lookup: Callable[_P, Awaitable[_T]] | None) -> Callable[_P, Awaitable[_T]] | None:
+        def reopening[**P, T](lookup: Callable[P, Awaitable[T]] | None) -> Callable[P, Awaitable[T]] | None:
             if lookup is None:
                 return None
 
-            async def look_up(*arguments: _P.args, **options: _P.kwargs) -> _T:
+            async def look_up(*arguments: P.args, **options: P.kwargs) -> T:
                 async with self._locks[source.name]:
                     try:
                         await origin.open()

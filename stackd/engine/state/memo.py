@@ -8,12 +8,10 @@ from __future__ import annotations
 
 from array import array
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from stackd.engine.state.read_tracking import Reads, TrackingView, reads_affected_by
 from stackd.engine.state.view import View
-
-T = TypeVar("T")
 
 JOURNAL_MAX = 100_000
 """Maximum length of the journal of changes, which then takes 0.8 MB. Results that are older than the journal are dropped."""
@@ -58,7 +56,7 @@ class Memo:
             kept = ((name, one) for name, one in self._results.items() if one.position >= cut)
             self._results = {name: one._replace(position=one.position - cut) for name, one in kept}
 
-    def map(self, view: View, function: Callable[..., T], calls: Mapping[str, tuple[Any, ...]], group: str) -> dict[str, T]:
+    def map[T](self, view: View, function: Callable[..., T], calls: Mapping[str, tuple[Any, ...]], group: str) -> dict[str, T]:
         """Implement `View.memoized` for `view`, all of whose changes must have been recorded."""
         known, position = self._results.get((function, group)) or ({}, len(self._journal))
         changes = set(self._journal[position:])

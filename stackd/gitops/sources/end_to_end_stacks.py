@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 from stackd.base.errors import Position, Problem
 from stackd.gitops.layout.end_to_end import FOR_END_TO_END_TESTS, end_to_end_tests, in_end_to_end_folder
@@ -12,10 +11,8 @@ from stackd.gitops.settings.file import SETTINGS_FILE
 from stackd.gitops.snapshot import ReadResult, SourceSnapshot, StacksOf
 from stackd.spec.load import LoadedStack
 
-Found = TypeVar("Found", ReadResult, SourceSnapshot)
 
-
-def without_end_to_end_stacks(found: Found, running: Mapping[str, str]) -> Found:
+def without_end_to_end_stacks[Found: (ReadResult, SourceSnapshot)](found: Found, running: Mapping[str, str]) -> Found:
     """Return `found` with those stacks as skipped files. `running` maps the source's deployed stacks to their files.
 
     One that runs from such a folder keeps following its file, with a warning.

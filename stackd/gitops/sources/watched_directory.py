@@ -17,7 +17,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 from watchdog.events import (
     DirCreatedEvent,
@@ -43,8 +42,6 @@ from stackd.gitops.trees.directory import RECENT_CHANGE_NS
 from stackd.gitops.trees.directory_copy import RecordingTree
 from stackd.spec.load_context import RecordingEnvironment
 from stackd.util.shielding import shielded
-
-T = TypeVar("T")
 
 _log = logging.getLogger(__name__)
 
@@ -138,7 +135,7 @@ class WatchedDirectory:
     async def close(self) -> None:
         await asyncio.to_thread(self._watch.close)
 
-    async def _in_turn(self, read: Callable[[], T]) -> T:
+    async def _in_turn[T](self, read: Callable[[], T]) -> T:
         """Run one reading at a time. It keeps its turn if the caller gives up, so a disk that hangs takes only one thread."""
         await self._turn.acquire()
         reading = asyncio.ensure_future(asyncio.to_thread(read))

@@ -10,7 +10,7 @@ import urllib.request
 from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,8 +18,6 @@ from stackd.base.errors import StackdError
 from stackd.engine.state.values.user_limits import is_secure_url
 from stackd.util.http import opener, tls_context
 from stackd.util.threads import run_detached
-
-T = TypeVar("T")
 
 MAX_AGE_SECONDS = 60.0
 """Time for which fetched keys are used. A key that the issuer has withdrawn is accepted for at most this long."""
@@ -109,7 +107,7 @@ def _fetch_keys(issuer: str) -> Keys:
     return _get_json(client, found.jwks_uri, _KeySet).keys
 
 
-def _get_json(client: urllib.request.OpenerDirector, url: str, kind: type[T]) -> T:
+def _get_json[T](client: urllib.request.OpenerDirector, url: str, kind: type[T]) -> T:
     request = urllib.request.Request(url, headers={"Accept": "application/json", "User-Agent": "stackd"})
     with client.open(request, timeout=FETCH_SECONDS) as response:
         data = response.read(MAX_DOCUMENT_BYTES + 1)

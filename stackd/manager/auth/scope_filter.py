@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -16,8 +16,6 @@ from stackd.api.control.service import Services
 from stackd.api.views import ConfigView, NetworkView, SecretView, SourceView, StackView, StatusView, VolumeView
 from stackd.engine.state.limited_access import LimitedAccess, NamedObject
 from stackd.manager.core.status_summary import summarize_status
-
-T = TypeVar("T")
 
 
 def filter_response(access: LimitedAccess, response: Any) -> Any:
@@ -70,7 +68,7 @@ def is_visible(access: LimitedAccess, item: object) -> bool:
     return row is not None and access.sees_object(row)
 
 
-def _visible(access: LimitedAccess, items: Iterable[T]) -> tuple[T, ...]:
+def _visible[T](access: LimitedAccess, items: Iterable[T]) -> tuple[T, ...]:
     return tuple(item for item in items if is_visible(access, item))
 
 

@@ -5,15 +5,12 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from stackd.api.control.builders import SourceWaitsView
 from stackd.api.views import SourceView, StatusView
 from stackd.base.control_characters import escape_controls
-
-S = TypeVar("S", SourceView, SourceWaitsView)
 
 KEPT_BUILDS = 16
 KEPT_LINES = 500
@@ -87,5 +84,5 @@ class BuildProgress:
         problems = tuple(replace(problem, why=self.describe(problem.build) or problem.why) for problem in status.problems or ())
         return replace(status, problems=problems, sources=tuple(map(self.add_to_source, status.sources)))
 
-    def add_to_source(self, source: S) -> S:
+    def add_to_source[S: (SourceView, SourceWaitsView)](self, source: S) -> S:
         return replace(source, waits=tuple(replace(wait, progress=self.describe(wait.build)) for wait in source.waits))

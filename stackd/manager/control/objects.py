@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TypeVar
 
 from stackd.api.control import service as control
 from stackd.api.control.networks import CREATE_NETWORK, NETWORK_KEYS, NETWORKS, RENEW_NETWORK_KEYS, NetworkRequest, Networks
@@ -52,9 +51,6 @@ from stackd.spec.stack import ExternalKind
 from stackd.spec.stack.digest import blob_digest
 from stackd.spec.stack.redact import redact_options
 
-T = TypeVar("T", Network, Config, Secret)
-V = TypeVar("V", NetworkView, ConfigView, SecretView)
-
 
 class ObjectHandlers:
     """RPC handlers for networks, configs and secrets."""
@@ -87,7 +83,9 @@ class ObjectHandlers:
             items=self._listed(self._view.secrets.values(), SecretView, lambda row: secret_view(self._view, row, users))
         )
 
-    def _listed(self, rows: Iterable[T], kind: type[V], build: Callable[[T], V]) -> tuple[V, ...]:
+    def _listed[T: (Network, Config, Secret), V: (NetworkView, ConfigView, SecretView)](
+        self, rows: Iterable[T], kind: type[V], build: Callable[[T], V]
+    ) -> tuple[V, ...]:
         """Return the API representations of `rows`, sorted by name. An exception affects only its own row."""
         show = self._show()
         return tuple(show.named(row, kind, partial(build, row)) for row in _by_name(rows))
@@ -261,5 +259,5 @@ def secret_view(view: View, secret: Secret, users: ObjectUsage) -> SecretView:
     )
 
 
-def _by_name(rows: Iterable[T]) -> list[T]:
+def _by_name[T: (Network, Config, Secret)](rows: Iterable[T]) -> list[T]:
     return sorted(rows, key=lambda row: row.name)

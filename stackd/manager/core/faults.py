@@ -12,7 +12,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE, Instant
@@ -23,7 +23,6 @@ from stackd.util.retry import Backoff
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 FAULTS_MAX = 1_000
 """Maximum number of internal errors that are kept. A further one replaces the one that has not recurred for the longest
@@ -103,7 +102,7 @@ class FaultLog:
         if self._faults:
             self._faults.pop(work, None)
 
-    def attempt(self, work: Work, compute: Callable[[], T], instead: Callable[[str], T]) -> T:
+    def attempt[T](self, work: Work, compute: Callable[[], T], instead: Callable[[str], T]) -> T:
         """Return the result of `compute`. If it raises, record the error and return the fallback that `instead` builds from its
         description.
         """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, ParamSpec, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from stackd.base.ids import BlobDigest
 from stackd.engine.admit.inputs import Input, Reply
@@ -12,8 +12,6 @@ if TYPE_CHECKING:
     from stackd.raft.sealing import Sealer
     from stackd.security.keys import Purpose
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 Submit = Callable[[Input], Awaitable[Reply]]
 
@@ -51,4 +49,4 @@ class OffLoop(Protocol):
     runs the function inline instead.
     """
 
-    def __call__(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]: ...
+    def __call__[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Awaitable[T]: ...

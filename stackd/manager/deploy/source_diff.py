@@ -7,7 +7,7 @@ and volumes, are no difference.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -16,8 +16,6 @@ from stackd.api.control.revisions import RevisionChangeView
 from stackd.engine.state.model.manifest import ServiceManifest, StackManifest
 from stackd.engine.state.view import View
 from stackd.spec.diff.changes import changed_fields, file_key, format_change, summarize_change
-
-T = TypeVar("T")
 
 
 def without_suffix(view: View, source: str, stacks: Mapping[str, StackManifest]) -> dict[str, StackManifest]:
@@ -58,7 +56,7 @@ def _objects(stack: StackManifest | None, kind: str, name: str) -> dict[str, obj
     return {one.name: one for one in _renamed(getattr(stack, kind), stack.name, name)}
 
 
-def _renamed(value: T, old: str, new: str) -> T:
+def _renamed[T](value: T, old: str, new: str) -> T:
     """Return a copy of a record with the object names of the stack `old` replaced by those of the stack `new`."""
 
     def rename(item: Any) -> Any:

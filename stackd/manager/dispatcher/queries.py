@@ -9,7 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from stackd.api.agent.query import A, Q, Query, QueryRequest, QueryResponse
+from stackd.api.agent.query import Query, QueryRequest, QueryResponse
 from stackd.base.errors import Unavailable
 from stackd.manager.dispatcher.requests import RequestTable
 
@@ -25,7 +25,9 @@ class NodeQueries:
         self._request = request
         self._features = features
 
-    async def ask(self, query: Query[Q, A], request: Q, seconds: float = QUERY_TIMEOUT_SECONDS) -> A:
+    async def ask[Q: QueryRequest, A: QueryResponse](
+        self, query: Query[Q, A], request: Q, seconds: float = QUERY_TIMEOUT_SECONDS
+    ) -> A:
         """Send a request and return the agent's response. Raises Unavailable if the agent doesn't support the query,
         disconnects, or doesn't respond within `seconds`.
         """
@@ -43,7 +45,7 @@ class NodeQueries:
         finally:
             table.close(pending.number)
 
-    def tell(self, query: Query[Q, A], request: Q) -> None:
+    def tell[Q: QueryRequest, A: QueryResponse](self, query: Query[Q, A], request: Q) -> None:
         """Send a request whose response doesn't matter, if the agent supports it."""
         if query.is_supported(self._features()):
             self._request(request)

@@ -7,11 +7,8 @@ from __future__ import annotations
 
 import asyncio
 from itertools import count
-from typing import Generic, TypeVar
 
 from stackd.base.errors import StackdError, Unavailable
-
-T = TypeVar("T")
 
 
 class Credit:
@@ -44,7 +41,7 @@ class Credit:
             await self._changed.wait()
 
 
-class PendingRequest(Generic[T]):
+class PendingRequest[T]:
     """An open request to an agent, with its unread responses and a flow-control window for each direction."""
 
     def __init__(self, number: int, window: int) -> None:
@@ -61,7 +58,7 @@ class PendingRequest(Generic[T]):
         return response
 
 
-class RequestTable(Generic[T]):
+class RequestTable[T]:
     """The manager's open requests of one kind, such as log streams, to one agent. When the agent disconnects, they fail with
     the error code `lost_code`.
     """

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import cached_property
-from typing import TypeVar, get_origin
+from typing import get_origin
 
 import msgspec
 
@@ -51,13 +51,10 @@ from stackd.manager.views.sources.sync_state import ERROR, stacks_behind
 from stackd.manager.views.stacks.listing import shown_stacks, source_view, stack_view
 from stackd.manager.volumes.views import volume_view
 
-T = TypeVar("T")
-S = TypeVar("S", bound=msgspec.Struct)
-
 AREA = "view"
 
 
-def placeholder(kind: type[S], /, **known: object) -> S:
+def placeholder[S: msgspec.Struct](kind: type[S], /, **known: object) -> S:
     """Build a stand-in API object of type `kind` for one that could not be computed. It has the `known` fields, and empty
     values in the other required fields.
     """
@@ -84,17 +81,17 @@ class ContainedViews:
         """Return a builder of API responses for a manager's current cluster state and time."""
         return cls(writer.view, writer.faults, writer.now, writer.ingress_activity)
 
-    def part(self, name: str, build: Callable[[], Iterable[T]]) -> tuple[T, ...]:
+    def part[T](self, name: str, build: Callable[[], Iterable[T]]) -> tuple[T, ...]:
         """Return the items of one section of the cluster status, or none if building them raises."""
         return self.whole(name, lambda: tuple(build()), lambda _: ())
 
-    def whole(self, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
+    def whole[T](self, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
         """Return the part of an API response that `build` computes. If that raises, record an internal error under `name`, and
         return the fallback that `instead` builds from its description.
         """
         return self._faults.attempt(Work(AREA, f"show {name}", "cluster"), lambda: _encodable(build()), instead)
 
-    def _of(self, row: Row, noun: str, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
+    def _of[T](self, row: Row, noun: str, name: str, build: Callable[[], T], instead: Callable[[str], T]) -> T:
         work = Work(AREA, f"show {noun} {name}", name, (type(row), row.key))
         return self._faults.attempt(work, lambda: _encodable(build()), lambda error: instead(f"internal error: {error}"))
 
@@ -237,7 +234,7 @@ class ContainedViews:
             ),
         )
 
-    def named(self, row: Network | Config | Secret, kind: type[S], build: Callable[[], S]) -> S:
+    def named[S: msgspec.Struct](self, row: Network | Config | Secret, kind: type[S], build: Callable[[], S]) -> S:
         """Return the API representation of a network, config or secret from `build`, or a placeholder in the state "error"."""
         known = {"id": row.id, "name": row.name, "stack": row.stack, "state": "error"}
         return self._of(row, type(row).__name__.lower(), row.name, build, lambda _: placeholder(kind, **known))
@@ -304,7 +301,7 @@ class ContainedViews:
         ]
 
 
-def _encodable(value: T) -> T:
+def _encodable[T](value: T) -> T:
     """Return `value` if it can be serialized. Otherwise raise now, so that it is replaced by a placeholder instead of failing
     the whole API response later.
     """

@@ -5,11 +5,8 @@ from __future__ import annotations
 import errno
 import socket
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from stackd.net.kernel import namespaces
-
-T = TypeVar("T")
 
 _LINK, _IPV4_IFADDR, _IPV4_ROUTE, _IPV6_IFADDR, _IPV6_ROUTE = 0x1, 0x10, 0x40, 0x100, 0x400
 """The RTMGRP_* multicast groups of rtnetlink(7)."""
@@ -17,7 +14,7 @@ _LINK, _IPV4_IFADDR, _IPV4_ROUTE, _IPV6_IFADDR, _IPV6_ROUTE = 0x1, 0x10, 0x40, 0
 _MAX_MESSAGES = 64
 
 
-class LinkCache(Generic[T]):
+class LinkCache[T]:
     """The result of `read`, which describes the network namespace at the path `namespace`, or else that of the first caller.
 
     The cache keeps the namespace alive from its first use until `close`. Not thread-safe.

@@ -11,9 +11,6 @@ import resource
 import socket
 import threading
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 FD_SETSIZE = 1024
 KEPT = 64
@@ -33,7 +30,7 @@ class LowDescriptors:
         self._reserved: list[int] = []
         self._lock = threading.Lock()
 
-    def use(self, open_socket: Callable[[], T], close: Callable[[T], None]) -> tuple[T, int] | None:
+    def use[T](self, open_socket: Callable[[], T], close: Callable[[T], None]) -> tuple[T, int] | None:
         """Call `open_socket` so that the non-blocking netlink socket that it opens gets a file descriptor below 1024, as
         libnftables requires.
 

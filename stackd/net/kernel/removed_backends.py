@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
-from typing import Generic, TypeVar
-
-Backend = TypeVar("Backend", bound=Hashable)
 
 GRACE_SECONDS = 2.0
 """Time in which a backend that is only draining has answered every SYN, even a retransmitted one."""
 
 
-class RemovedBackends(Generic[Backend]):
+class RemovedBackends[Backend: Hashable]:
     """The backends that have recently left a load balancer's rules."""
 
     def __init__(self) -> None:

@@ -13,11 +13,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Network
-from typing import TypeVar
 
 from stackd.net.bridge import ipam
-
-Key = TypeVar("Key")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,7 +34,7 @@ class IsolationFilter:
     """The host's address on the task's bridge if Docker Engine manages that bridge, otherwise ""."""
 
 
-def allowed_peers(filters: Mapping[Key, IsolationFilter]) -> dict[Key, tuple[str, ...]]:
+def allowed_peers[Key](filters: Mapping[Key, IsolationFilter]) -> dict[Key, tuple[str, ...]]:
     """Return, for each task, the addresses of the other tasks that may reach it over the node-local bridge."""
     unaddressed = {network for isolation in filters.values() for network in isolation.unaddressed}
     if not unaddressed:

@@ -13,7 +13,6 @@ import posixpath
 import re
 from collections import abc
 from collections.abc import Iterator
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -24,8 +23,6 @@ from stackd.spec.nodes import Mapping, Node, Scalar, Sequence
 from stackd.spec.overlays.merge import merge_records, merge_services
 from stackd.spec.stack import RestartCondition, RestartPolicy, ServiceMode
 from stackd.spec.syntax import shorthand
-
-Definition = TypeVar("Definition", NetworkDocument, VolumeDocument)
 
 WORKING_DIRECTORY = "PWD"
 
@@ -162,7 +159,9 @@ def merge_definitions(lower: StackDocument, upper: StackDocument) -> StackDocume
     )
 
 
-def _merged(lower: dict[str, Definition], upper: dict[str, Definition]) -> dict[str, Definition]:
+def _merged[Definition: (NetworkDocument, VolumeDocument)](
+    lower: dict[str, Definition], upper: dict[str, Definition]
+) -> dict[str, Definition]:
     found = lower | upper
     for key in lower.keys() & upper.keys():
         is_unnamed = upper[key].external and upper[key].name == key  # the reader names an external object after its key

@@ -11,16 +11,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import cache
-from typing import Annotated, Any, Self, TypeVar, cast, get_args, get_origin
+from typing import Annotated, Any, Self, cast, get_args, get_origin
 
 import msgspec
 from msgspec import NODEFAULT, UNSET
 
 from stackd.base.records import Record, pairs
 from stackd.spec.docker.body import Body
-
-T = TypeVar("T")
-A = TypeVar("A", bound="ApiObject")
 
 
 @dataclass(frozen=True)
@@ -73,7 +70,7 @@ class ApiObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omit
                 others.setdefault(name, value)
         return cls(**others)
 
-    def to_record(self, kind: type[T], /, *parts: ApiObject, **others: Any) -> T:
+    def to_record[T](self, kind: type[T], /, *parts: ApiObject, **others: Any) -> T:
         """Build a record from `others` and the `Stored` fields of this object and `parts`. Unset ones get its defaults."""
         for part in (self, *parts):
             for name, target, field in marked_fields(type(part), Stored):
@@ -100,7 +97,7 @@ class ApiObject(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omit
         return _encode(self, is_response=True)
 
 
-def absent(kind: type[A]) -> A:
+def absent[A: ApiObject](kind: type[A]) -> A:
     """Return the one instance of `kind` that stands for a missing object. Any other empty instance is written as `{}`."""
     return cast("A", _absent(kind))
 
@@ -110,7 +107,7 @@ def _absent(kind: type[ApiObject]) -> ApiObject:
     return kind()
 
 
-def always(value: T, name: str | None = None) -> T:
+def always[T](value: T, name: str | None = None) -> T:
     """Declare a field with the default `value` that is never omitted. `name` is its JSON name, if that is irregular."""
     return msgspec.field(default_factory=lambda: value, name=name)  # `omit_defaults` doesn't apply to a custom factory
 
@@ -182,7 +179,7 @@ def _encode_value(value: object, *, is_response: bool) -> object:
     return _encode(value, is_response=is_response) if isinstance(value, ApiObject) else value
 
 
-def from_json(data: Any, kind: type[A]) -> A:
+def from_json[A: ApiObject](data: Any, kind: type[A]) -> A:
     """Convert decoded JSON as Docker does: null is absent, and names match in any case. docker-py relies on that by sending
     `replicated`. Raises msgspec.ValidationError.
     """

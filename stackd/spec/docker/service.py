@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from msgspec import UNSET
 
@@ -31,9 +30,6 @@ from stackd.spec.resolve.container import effective_capabilities, environment_of
 from stackd.spec.resolve.references import ReferenceResolver, networks_of
 from stackd.spec.stack import ServiceMode
 from stackd.spec.syntax import shorthand
-
-A = TypeVar("A", bound=swarm.Amounts)
-U = TypeVar("U", swarm.SecretUse, swarm.ConfigUse)
 
 
 class ServiceBodies:
@@ -134,7 +130,9 @@ class ServiceBodies:
             aliases.append(service.name)
         return swarm.Attachment.of_record(found, target=found.network, aliases=tuple(aliases))
 
-    def _references(self, kind: str, use: type[U], references: tuple[Located[ReferenceDocument], ...]) -> tuple[U, ...]:
+    def _references[U: (swarm.SecretUse, swarm.ConfigUse)](
+        self, kind: str, use: type[U], references: tuple[Located[ReferenceDocument], ...]
+    ) -> tuple[U, ...]:
         """Return the Docker API objects that mount a service's configs or secrets (as selected by `kind`) as files, sorted by
         name.
         """
@@ -209,7 +207,7 @@ def _number(value: float) -> float | int:
     return int(value) if value.is_integer() else value
 
 
-def _amounts(written: AmountsDocument | None, fallback: A) -> A:
+def _amounts[A: swarm.Amounts](written: AmountsDocument | None, fallback: A) -> A:
     """Convert limits or reservations. `fallback` has the amounts of the service's own keys, such as `mem_limit`."""
     if written is None:
         return fallback.unless_empty()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import fields, replace
@@ -26,8 +26,6 @@ from stackd.spec.document import (
     ServiceDocument,
     StackDocument,
 )
-
-T = TypeVar("T")
 
 
 def merge_stacks(base: StackDocument, upper: StackDocument, *, as_compose: bool = False) -> StackDocument:
@@ -71,7 +69,7 @@ def merge_services(base: ServiceDocument, upper: ServiceDocument, *, as_compose:
     return replace(merged, name=upper.name, path=upper.path)
 
 
-def merge_records(base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]) -> T:
+def merge_records[T](base: T, upper: T, special: Mapping[str, Callable[[Any, Any], Any]]) -> T:
     """Merge a section of an override file (`upper`) into the same section of the base file, field by field. Fields that `upper`
     does not set keep the value from `base`. `special` gives the merge function for fields with their own rules.
     """
@@ -128,7 +126,7 @@ def _with_all_aliases(lower: dict[str, Any], above: dict[str, Any]) -> dict[str,
     return merged
 
 
-def _replaced(lower: Any, above: T) -> T:
+def _replaced[T](lower: Any, above: T) -> T:
     return above
 
 
@@ -146,7 +144,7 @@ def _healthcheck(lower: HealthcheckDocument | None, above: HealthcheckDocument) 
 def _by(key: Callable[[Any], Hashable]) -> Callable[[Any, Any], Any]:
     """Return a function that merges and sorts lists by `key`. A later item replaces an earlier one with the same key."""
 
-    def merge(lower: Iterable[Located[T]], above: Iterable[Located[T]]) -> tuple[Located[T], ...]:
+    def merge[T](lower: Iterable[Located[T]], above: Iterable[Located[T]]) -> tuple[Located[T], ...]:
         named = {key(item.value): item for item in (*lower, *above)}
         return tuple(sorted(named.values(), key=lambda item: key(item.value)))  # type: ignore[arg-type,return-value]
 

@@ -9,7 +9,7 @@ document before the merge, so the merge itself does not need to know about the t
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -21,8 +21,6 @@ from stackd.spec.overlays.merge import field_default
 from stackd.spec.stack import BackupSettings
 from stackd.spec.stack.rehearsal import RehearsalSettings
 from stackd.spec.yaml.value import EXTENSION
-
-T = TypeVar("T")
 
 _FOLDED = frozenset({"env_file"})
 """Service keys that `!reset` cannot remove, because env files have already been merged into the environment."""
@@ -42,7 +40,7 @@ def tagged_paths(node: Node) -> Iterator[tuple[tuple[str, ...], Scalar]]:
                     yield (name, *path), key
 
 
-def remove_path(document: T, path: tuple[str, ...]) -> T:
+def remove_path[T](document: T, path: tuple[str, ...]) -> T:
     """Return a copy of a parsed stack, or a section of one, without the value at the key path `path`, as the `!reset` tag asks.
     Raises KeyError if that key cannot be reset.
     """

@@ -7,13 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from stackd.base.records import Record
-
-R = TypeVar("R", bound=Record)
 
 
 def differing_fields(before: Record, after: Record, prefix: str = "") -> Iterator[str]:
@@ -29,7 +27,7 @@ def differing_fields(before: Record, after: Record, prefix: str = "") -> Iterato
             yield prefix + name
 
 
-def without_gains(wanted: R, stored: R, filled: Collection[str], prefix: str = "") -> R:
+def without_gains[R: Record](wanted: R, stored: R, filled: Collection[str], prefix: str = "") -> R:
     """Return `wanted` without those of its `filled` fields that are unset in `stored`.
 
     A field that `stored` has set was written in an earlier file, so a default that takes its place is a user's change.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Container, Iterator
-from typing import TypeVar
 
 import msgspec
 
@@ -18,7 +17,6 @@ from stackd.spec.stack import ContainerSpec, Mount, NetworkAttachment, TaskSpec
 HIDDEN = "(hidden)"
 HIDDEN_NEW = "(hidden, new)"
 
-R = TypeVar("R", Mount, NetworkAttachment)
 
 _OPTION = re.compile(r"--?|-[A-Za-z]|--[a-z]+(?:[.-][a-z]+)*")
 _PROGRAM = re.compile(r"[a-z./][a-z./_-]*")
@@ -94,5 +92,5 @@ def _redact_variable(variable: str) -> str:
     return f"{name}={HIDDEN}" if sign else name
 
 
-def _redact_driver_options(record: R) -> R:
+def _redact_driver_options[R: (Mount, NetworkAttachment)](record: R) -> R:
     return msgspec.structs.replace(record, driver_options=redact_options(record.driver_options))

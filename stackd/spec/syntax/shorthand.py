@@ -14,14 +14,11 @@ from dataclasses import dataclass
 from decimal import Decimal
 from fractions import Fraction
 from functools import lru_cache
-from typing import TypeVar
 
 from stackd.base.errors import StackdError
 from stackd.base.time import HOUR, MILLISECOND, MINUTE, SECOND, Duration
 from stackd.spec.nodes import nearest, shortened
 from stackd.spec.stack import Device, RestartCondition, RestartPolicy
-
-T = TypeVar("T")
 
 _LONGEST = 40
 """Maximum length of a number with its unit. The largest 64-bit value needs half of it."""
@@ -110,7 +107,7 @@ valid file name.
 """
 
 
-def parse_or_default(parse: Callable[[str], T], text: str, default: T) -> T:
+def parse_or_default[T](parse: Callable[[str], T], text: str, default: T) -> T:
     """Return `parse(text)`, or `default` if the text is empty or invalid. An invalid value was already reported when the stack
     file was read.
     """

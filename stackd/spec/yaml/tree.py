@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple, NoReturn, TypeVar, assert_never
+from typing import NamedTuple, NoReturn, assert_never
 
 import msgspec
 
@@ -31,7 +31,6 @@ Otherwise aliases of a long string could expand to gigabytes.
 MAX_KEY_CHARACTERS = 1024
 """Maximum key length, which is YAML's limit for implicit keys (YAML 1.2 section 7.4)."""
 
-N = TypeVar("N", bound=Node)
 
 _TAG_PREFIX = "tag:yaml.org,2002:"
 _UNTAGGED = ("", "!")
@@ -218,7 +217,7 @@ class _Builder:
             del entries[_MERGE]
             self._merge(done.node, merge.value)
 
-    def _track_tagged(self, node: N, event: Event) -> N:
+    def _track_tagged[N: Node](self, node: N, event: Event) -> N:
         """Record the node if it is tagged `!reset` or `!override`, and return it."""
         if event.tag in _MERGE_TAGS:
             self._marks[id(node)] = (node, event)

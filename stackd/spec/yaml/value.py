@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Iterable
 from collections.abc import Mapping as ReadOnly
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -19,8 +19,6 @@ from stackd.spec.diagnostics.problems import Problems
 from stackd.spec.nodes import Mapping, Node, Scalar, Sequence, describe, nearest, plain, shortened
 from stackd.spec.yaml import scalars
 from stackd.spec.yaml.tree import MAX_KEY_CHARACTERS
-
-T = TypeVar("T")
 
 _WHOLE_NUMBER = re.compile(r"[-+]?[0-9]{1,20}")
 _DECIMAL_NUMBER = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
@@ -75,7 +73,7 @@ class Fields:
     def get(self, name: str) -> Value | None:
         return self._values.get(name)
 
-    def read(self, name: str, reader: Callable[[Value], T], default: T) -> T:
+    def read[T](self, name: str, reader: Callable[[Value], T], default: T) -> T:
         """Read the key `name` with `reader`, or return `default` if it is absent."""
         value = self._values.get(name)
         return default if value is None else reader(value)
@@ -220,7 +218,7 @@ class Value(msgspec.Struct, frozen=True):
             report("spec.value.choice", message, did_you_mean(text, allowed))
         return text
 
-    def parsed(self, parse: Callable[[str], T], default: T) -> T:
+    def parsed[T](self, parse: Callable[[str], T], default: T) -> T:
         """Parse this YAML string with `parse`. If that fails, report the error at this value and return `default`."""
         if not isinstance(self.node, Scalar) or not isinstance(self.node.value, str):
             self.text()
@@ -245,7 +243,7 @@ class Value(msgspec.Struct, frozen=True):
         except StackdError as error:
             self.meaning_error(error.code, f"{self.name()}: {error.message}", error.hint)
 
-    def checked(self, parse: Callable[[str], T], text: str, default: T) -> T:
+    def checked[T](self, parse: Callable[[str], T], text: str, default: T) -> T:
         """Parse `text`, a part of this YAML value, with `parse`. If that fails, report the error and return `default`."""
         try:
             return parse(text)

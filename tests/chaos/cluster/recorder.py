@@ -14,9 +14,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 STACK_VARIABLE = "STACKD_CHAOS"
 """Environment variable that holds the stack's name in every task of a chaos run."""
@@ -27,7 +25,7 @@ class Violation(Exception):
 
 
 @dataclass
-class ExpectedValue(Generic[T]):
+class ExpectedValue[T]:
     """The values that one setting may have, given the requests sent so far.
 
     `acknowledged` is the last value that a command confirmed. `open` has the values of requests with an unknown outcome.

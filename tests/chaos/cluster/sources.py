@@ -16,7 +16,7 @@ import random
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from tests.chaos.cluster.commands import accepted_command
 from tests.chaos.cluster.recorder import Recorder, Violation, check_log
@@ -24,8 +24,6 @@ from tests.chaos.cluster.testbed import keep_logs
 from tests.support.hosts.building_managers import BASE, MANAGERS, SERVICE, BuildingManagers, building_managers
 from tests.support.hosts.cluster import Cluster, ClusterNode
 from tests.support.hosts.small_disks import full_disk, small_disk
-
-T = TypeVar("T")
 
 DISK = "512m"
 LIVE_SECONDS = 120.0
@@ -186,7 +184,7 @@ class Sources:
         self._await(lambda: self._runs_edit(self._version, nodes), "all nodes run the edit")
         self._cluster.until_ready(MANAGERS)
 
-    def _await(self, probe: Callable[[], T], what: str) -> T:
+    def _await[T](self, probe: Callable[[], T], what: str) -> T:
         end = time.monotonic() + LIVE_SECONDS
         while not (result := probe()):
             if time.monotonic() > end:

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -23,7 +22,6 @@ from tests.support.hosts.namespaces import Host, network_of_hosts
 
 pytestmark = pytest.mark.needs("root", "net")
 
-T = TypeVar("T")
 TASK, TASK6 = "10.9.0.2", "fd09::2"
 
 
@@ -46,7 +44,7 @@ def hosts() -> Iterator[list[Host]]:
         yield network.hosts
 
 
-def on(host: Host, action: Callable[[], T]) -> T:
+def on[T](host: Host, action: Callable[[], T]) -> T:
     return namespaces.inside(f"/run/netns/{host.namespace}", action)
 
 

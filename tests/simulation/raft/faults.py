@@ -8,14 +8,11 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from itertools import combinations, permutations
-from typing import TypeVar
 
 from stackd.raft.node import Node, Ticket
 from tests.simulation.raft.cluster import NEWEST_LEVEL, Cluster, address
 from tests.simulation.raft.host import Host
 from tests.simulation.raft.network import Conditions
-
-T = TypeVar("T")
 
 MEAN_SECONDS = 0.5
 """Mean interval between faults."""
@@ -103,7 +100,7 @@ class FaultInjector:
         self.counts[kind] += 1
         self._cluster.log_event(f"-- {kind.replace('_', ' ')} {details}")
 
-    def _sample(self, choices: list[T], most: int) -> list[T]:
+    def _sample[T](self, choices: list[T], most: int) -> list[T]:
         """Return a random sample of between 1 and `most` items, or [] if there are no choices."""
         return self._random.sample(choices, min(len(choices), self._random.randint(1, max(1, most))))
 

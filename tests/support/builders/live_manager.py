@@ -9,7 +9,7 @@ import asyncio
 import random
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing, asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -49,8 +49,6 @@ from tests.support.builders.engine import a_node
 from tests.support.raft.memory_consensus import MemoryConsensus, MemoryLog
 from tests.support.simulator.loop import VirtualClock, run
 
-T = TypeVar("T")
-
 NODE = NodeId("node1")
 ANN = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="ann"))
 OPERATION_SECONDS = 0.2
@@ -64,7 +62,7 @@ _NEXT_STATE = {
 }
 
 
-async def at_once(function: Callable[..., T], *arguments: object) -> T:
+async def at_once[T](function: Callable[..., T], *arguments: object) -> T:
     return function(*arguments)
 
 
@@ -388,7 +386,7 @@ class LiveManager:
         return [service_health(self.view, service) for service in self.view.services.values()]
 
 
-def play(story: Callable[[LiveManager], Awaitable[T]], manager: LiveManager | None = None, *, node: bool = True) -> T:
+def play[T](story: Callable[[LiveManager], Awaitable[T]], manager: LiveManager | None = None, *, node: bool = True) -> T:
     """Run a test coroutine against a live manager, in virtual time."""
 
     async def main() -> T:
@@ -398,7 +396,7 @@ def play(story: Callable[[LiveManager], Awaitable[T]], manager: LiveManager | No
     return run(main())
 
 
-async def first(items: AsyncIterator[T], number: int, seconds: float = 60.0) -> list[T]:
+async def first[T](items: AsyncIterator[T], number: int, seconds: float = 60.0) -> list[T]:
     """Return the first `number` items of a stream and close it."""
     found: list[T] = []
     async with asyncio.timeout(seconds):

@@ -82,7 +82,7 @@ from stackd.api.control.sources import SOURCES, SourcesView
 from stackd.api.control.volumes import VOLUMES, Volumes
 from stackd.api.node import PLAN_LEAVE_CLUSTER, LocalNodeView
 from stackd.api.rpc import codec
-from stackd.api.rpc.method import A, AnyMethod, Empty, Q, Streaming, Unary
+from stackd.api.rpc.method import AnyMethod, Empty, Streaming, Unary
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.views import (
     ClusterInfoView,
@@ -629,11 +629,11 @@ class MemoryDaemon:
         self.material = material
         return self
 
-    def call(self, method: Unary[Q, A], request: Q) -> A:
+    def call[Q, A](self, method: Unary[Q, A], request: Q) -> A:
         self.calls.append((method, request))
         return self._round_trip(method, self._respond(method, request))
 
-    def stream(self, method: Streaming[Q, A], request: Q) -> MemoryStream:
+    def stream[Q, A](self, method: Streaming[Q, A], request: Q) -> MemoryStream:
         self.calls.append((method, request))
         return MemoryStream(
             lambda: (self._round_trip(method, item) for item in self._respond(method, request)),

@@ -11,7 +11,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 from stackd.base.time import MILLISECOND, Duration
 from stackd.daemon.docker_api.router import DockerApi
@@ -22,8 +22,6 @@ from stackd.http.stream import Stream
 from stackd.spec.stack import ContainerSpec, ServiceSettings, ServiceSpec, StackSpec, TaskSpec, UpdateConfig
 from tests.support.builders.live_manager import ANN, NODE, LiveManager
 from tests.support.hosts.node import CommandResult
-
-T = TypeVar("T")
 
 SECONDS = 30.0
 """Timeout for any Docker command in these tests."""
@@ -173,7 +171,7 @@ async def docker_host(engine: FakeDockerEngine | None) -> AsyncIterator[DockerHo
         yield DockerHost(manager, engine, folder / "docker.sock")
 
 
-def with_docker(scenario: Callable[[DockerHost], Awaitable[T]], engine: FakeDockerEngine | None = None) -> T:
+def with_docker[T](scenario: Callable[[DockerHost], Awaitable[T]], engine: FakeDockerEngine | None = None) -> T:
     """Run an async test scenario against a live manager, in real time."""
 
     async def main() -> T:

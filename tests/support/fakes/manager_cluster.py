@@ -9,7 +9,6 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 from stackd import __version__
 from stackd.api.cluster import BecomeManagerRequest, RenewRequest
@@ -35,8 +34,6 @@ from stackd.security.keys import Purpose, RootKey
 from tests.support.builders.raft import SEALER
 from tests.support.raft.memory_disk import MemoryDisk
 from tests.support.raft.streams import Network
-
-T = TypeVar("T")
 
 CLUSTER = "cluster1"
 ANN = Caller(principal=Principal(kind=PrincipalKind.LOCAL_USER, name="ann"))
@@ -234,7 +231,7 @@ class ManagerCluster:
             while not is_so():
                 await asyncio.sleep(0.01)
 
-    async def retry(self, ask: Callable[[], Awaitable[T]]) -> T:
+    async def retry[T](self, ask: Callable[[], Awaitable[T]]) -> T:
         """Call `ask` until it stops raising retryable errors, and return its result."""
         async with asyncio.timeout(WAIT_SECONDS):
             while True:

@@ -13,11 +13,8 @@ import secrets
 import subprocess
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TypeVar
 
 from stackd.net.kernel import namespaces
-
-T = TypeVar("T")
 
 PATH = os.environ.get("PATH", "") + ":/usr/sbin:/sbin"
 NET = "10.213.0"
@@ -44,7 +41,7 @@ class Host:
         """Run a command on this host, and return its output."""
         return _run(*self.enter, *command)
 
-    def call(self, action: Callable[[], T]) -> T:
+    def call[T](self, action: Callable[[], T]) -> T:
         """Call a function on this host. The sockets and threads that it creates stay there."""
         return namespaces.inside(f"/run/netns/{self.namespace}", action)
 

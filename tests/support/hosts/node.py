@@ -23,7 +23,7 @@ import time
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from stackd.api.control.service import EVENTS, SERVICES, STATUS, TASKS, VERSION, WATCH, EventsRequest, ListRequest
 from stackd.api.rpc.method import Empty
@@ -37,7 +37,6 @@ from tests.support.hosts.shared_state import command_lines
 from tests.support.hosts.warm_cli import WARM_CLI, Fork
 from tests.support.registry_isolation import disable_tag_resolution
 
-T = TypeVar("T")
 Services = dict[str, ServiceView]
 
 disable_tag_resolution()
@@ -319,7 +318,7 @@ class RunningNode:
         """Wait until these services have converged."""
         return self.until(lambda services: all(services[name].converged for name in names), f"{', '.join(names)} converged")
 
-    def eventually(self, probe: Callable[[], T], what: str, seconds: float = WAIT_SECONDS) -> T:
+    def eventually[T](self, probe: Callable[[], T], what: str, seconds: float = WAIT_SECONDS) -> T:
         """Poll a condition until its result is true, and return the result."""
         return poll_until(probe, what, seconds, self.report)
 
@@ -452,7 +451,7 @@ def by_name(services: Sequence[ServiceView]) -> Services:
     return {service.name: service for service in services}
 
 
-def poll_until(probe: Callable[[], T], what: str, seconds: float, report: Callable[[], str]) -> T:
+def poll_until[T](probe: Callable[[], T], what: str, seconds: float, report: Callable[[], str]) -> T:
     """Poll a condition until its result is true, and return the result. Exceptions in `NOT_YET` are retried."""
     began = time.monotonic()
     deadline = began + seconds

@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 import msgspec
@@ -17,7 +17,6 @@ import msgspec
 from tests.support.pki.certificates import Authority
 from tests.support.raft.member_process import SERVICE, UNLIMITED, ControlRequest, Settings, Status
 
-T = TypeVar("T")
 START_SECONDS = 20.0
 CALL_SECONDS = 3.0
 POLL_SECONDS = 0.02
@@ -194,7 +193,7 @@ async def status_of(member: MemberProcess, *, digest: bool = False) -> Status | 
         return None
 
 
-async def until(probe: Callable[[], Awaitable[T | None]], seconds: float, why: Callable[[], str]) -> T:
+async def until[T](probe: Callable[[], Awaitable[T | None]], seconds: float, why: Callable[[], str]) -> T:
     """Poll a function until it returns a value other than None, and return that value. Raises TimeoutError."""
     end = time.monotonic() + seconds
     while (found := await probe()) is None:

@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 from functools import cache
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
@@ -24,8 +24,6 @@ from stackd.security import internal_ca
 from stackd.spec.routing.rules import Rules
 from tests.support.fakes.ingress_namespace import FakeIngressHost
 from tests.support.servers import slow_link
-
-T = TypeVar("T")
 
 TASK_PORT, AUTH_PORT = 9000, 9001
 SLOW_PORTS = {"http": 9080, "https": 9443}
@@ -154,7 +152,7 @@ class ProxyUnderTest:
         stack.callback(self.reconciler.remove)
         self._is_slow = False
 
-    def inside(self, function: Callable[[], T]) -> T:
+    def inside[T](self, function: Callable[[], T]) -> T:
         return namespaces.inside(str(self._namespace), function)
 
     def start_task(self, address: str, port: int = TASK_PORT, handler: type[EchoHandler] = EchoHandler) -> TaskServer:

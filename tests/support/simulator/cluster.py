@@ -12,7 +12,7 @@ import random
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId, new_id
@@ -37,8 +37,6 @@ from tests.support.simulator.manager import SimulatedManager
 from tests.support.simulator.node import SimulatedNode
 from tests.support.simulator.volume_data import VolumeDataChecker
 from tests.support.state_checks import check_state
-
-T = TypeVar("T")
 
 PACE = EnsembleTiming(commit_seconds=0.001, lag_seconds=(0.0, 0.3), snapshot_entries=60)
 """Timing of the simulated Raft cluster. Snapshots are frequent, so that a restart usually loads a snapshot and then replays a
@@ -208,7 +206,7 @@ class SimulatedCluster:
         )
         return await self._call_with_retry(lambda writer: deploy(writer, prepared, command))
 
-    async def _call_with_retry(self, request: Callable[[Writer], Awaitable[T]]) -> T:
+    async def _call_with_retry[T](self, request: Callable[[Writer], Awaitable[T]]) -> T:
         while True:
             try:
                 async with asyncio.timeout(COMMAND_TIMEOUT_SECONDS):

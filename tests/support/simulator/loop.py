@@ -13,12 +13,9 @@ import selectors
 from collections.abc import Callable, Coroutine
 from contextvars import Context
 from functools import partial
-from typing import Any, TypeVar, TypeVarTuple, Unpack
+from typing import Any, Unpack
 
 from stackd.base.time import SECOND, Duration, Instant
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 _NO_DRIFT = Duration(0)
 
@@ -55,7 +52,7 @@ class VirtualLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return self._instants.now
 
-    def call_at(
+    def call_at[*Ts](
         self, when: float, callback: Callable[[Unpack[Ts]], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.TimerHandle:
         at = when if not self._grain else math.ceil(when / self._grain) * self._grain
@@ -80,7 +77,7 @@ class VirtualClock:
         return Duration(round(asyncio.get_running_loop().time() * SECOND))
 
 
-def run(main: Coroutine[Any, Any, T], *, grain: float = 0.0) -> T:
+def run[T](main: Coroutine[Any, Any, T], *, grain: float = 0.0) -> T:
     """Run the coroutine `main` to completion in virtual time."""
     with asyncio.Runner(loop_factory=partial(VirtualLoop, grain)) as runner:
         return runner.run(main)

@@ -2,10 +2,10 @@
 
 import asyncio
 
-from stackd.util.reconciler import ReconcilerThread, T
+from stackd.util.reconciler import ReconcilerThread
 
 
-class LoopReconciler(ReconcilerThread[T]):
+class LoopReconciler[T](ReconcilerThread[T]):
     """Runs each requested pass on the event loop, and none on a timer."""
 
     def start(self):

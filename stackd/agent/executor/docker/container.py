@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from stackd.agent.executor.docker.engine.client import DockerApiError
 from stackd.agent.executor.docker.engine.container_config import DATA_LABEL, TASK_LABEL
@@ -20,8 +20,6 @@ from stackd.agent.executor.exit_status import stop_signal
 from stackd.base.errors import Retry, TaskFault
 from stackd.base.ids import TaskId
 from stackd.base.time import Instant
-
-T = TypeVar("T")
 
 KILL_SECONDS = 30.0
 """Timeout for a container to exit after SIGKILL (it may be stuck in the kernel), after which the stop is retried."""
@@ -154,7 +152,7 @@ class TaskContainer:
         booted_at = Instant(time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME))
         return container is not None and was_stopped_unobserved(container, history, booted_at)
 
-    async def call(self, operation: Callable[..., Future[T]], *arguments: Any) -> T:
+    async def call[T](self, operation: Callable[..., Future[T]], *arguments: Any) -> T:
         """Make a Docker API call that changes the task's container. The call is remembered, so that if the caller is cancelled,
         the next operation can wait for it to finish.
         """

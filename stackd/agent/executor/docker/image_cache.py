@@ -12,7 +12,7 @@ import logging
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Set
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -27,8 +27,6 @@ from stackd.base.errors import StackdError
 from stackd.images.reference import KEPT_REPOSITORY, normalize_image_name
 from stackd.spec.builds.recipe import is_built_name
 from stackd.util.files import write_atomic
-
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -187,7 +185,7 @@ class DockerImageCache:
             return False
         return True
 
-    async def _call(self, lane: Lane, operation: Callable[[DockerApiClient], T]) -> T:
+    async def _call[T](self, lane: Lane, operation: Callable[[DockerApiClient], T]) -> T:
         return await asyncio.wrap_future(self._engine.submit(lane, operation))
 
     def _save(self) -> None:

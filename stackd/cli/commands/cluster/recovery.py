@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -20,8 +19,6 @@ from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import address_options, example
 from stackd.cli.render.humanize import count
 from stackd.cli.render.results import report, result_option
-
-T = TypeVar("T")
 
 _LOCKED = "security.key.locked"
 _EXTENDED = """\
@@ -178,7 +175,7 @@ def _confirm(invocation: Invocation, question: str, *, yes: bool) -> None:
     click.confirm(question, abort=True, err=True)
 
 
-def _with_unlock_key(invocation: Invocation, work: Callable[[str], T]) -> T:
+def _with_unlock_key[T](invocation: Invocation, work: Callable[[str], T]) -> T:
     """Call `work` with an empty unlock key. If it fails because autolock has encrypted the manager's state, prompt for the key
     or read it from stdin, and call `work` again with it.
     """

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -21,10 +21,8 @@ from stackd.spec.files import MAX_CONFIG_BYTES, MAX_SECRET_BYTES
 from stackd.spec.stack import ExternalKind
 from stackd.util.input_files import MAX_INPUT_BYTES, read_limited, read_path
 
-Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
-
-def label_option(command: Decorated) -> Decorated:
+def label_option[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add the `--label` option to a command."""
     return click.option("-l", "--label", "labels", multiple=True, metavar="KEY=VALUE", help="Set a label (repeatable).")(
         command

@@ -8,7 +8,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -17,7 +17,6 @@ from stackd.cli.commands.services import option_parsers
 from stackd.spec.syntax import shorthand
 
 Body = dict[str, Any]
-Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 _TASK = "TaskTemplate"
 _CONTAINER = f"{_TASK}.ContainerSpec"
@@ -367,7 +366,7 @@ def _normalize_flag(arg: str, flags: Mapping[str, click.Option]) -> Iterator[str
         yield flags[name].secondary_opts[0]
 
 
-def create_options(command: Decorated) -> Decorated:
+def create_options[Decorated: Callable[..., Any]](command: Decorated) -> Decorated:
     """Add the `docker service create` options that configure a service, such as `--env` and `--mount`, to a click command. The
     command receives their values as keyword arguments.
     """
@@ -378,7 +377,7 @@ def create_options(command: Decorated) -> Decorated:
     return command
 
 
-def update_options(*excluded: str) -> Callable[[Decorated], Decorated]:
+def update_options[Decorated: Callable[..., Any]](*excluded: str) -> Callable[[Decorated], Decorated]:
     """Return a decorator that adds the `service update` options, except those named. Repeatable options get `-add` and `-rm`
     variants.
     """
@@ -396,7 +395,9 @@ def update_options(*excluded: str) -> Callable[[Decorated], Decorated]:
     return decorate
 
 
-def _option(one: ServiceOption, name: str, *, repeatable: bool) -> Callable[[Decorated], Decorated]:
+def _option[Decorated: Callable[..., Any]](
+    one: ServiceOption, name: str, *, repeatable: bool
+) -> Callable[[Decorated], Decorated]:
     if isinstance(one, FlagOption):
         return click.option(
             f"--{name}/--no-{name}".replace("--no-no-", "--"), *filter(None, (one.short,)), default=None, help=one.help

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable
 
-from stackd.api.rpc.method import A, Q, Streaming, Unary
+from stackd.api.rpc.method import Streaming, Unary
 from stackd.api.transport.mtls import TlsMaterial
 from stackd.api.transport.node_client import call_manager
 from stackd.base.errors import Unavailable
@@ -21,10 +21,10 @@ class PeerCalls:
         self._client = client
         self._material = material
 
-    async def call(self, node: NodeId, method: Unary[Q, A], request: Q) -> A:
+    async def call[Q, A](self, node: NodeId, method: Unary[Q, A], request: Q) -> A:
         return await call_manager(self._address_of(node), self._material(), method, request)
 
-    def stream(self, node: NodeId, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
+    def stream[Q, A](self, node: NodeId, method: Streaming[Q, A], request: Q) -> AsyncGenerator[A]:
         return self._client.stream_from(self._address_of(node), method, request)
 
     def _address_of(self, node: NodeId) -> str:

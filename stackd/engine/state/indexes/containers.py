@@ -9,28 +9,25 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import batched
-from typing import Generic, Protocol, Self, TypeVar
-
-R_co = TypeVar("R_co", covariant=True)
-V = TypeVar("V")
+from typing import Protocol, Self
 
 Position = tuple[int, str]
 """An element of a sorted set: a (number, key) pair, such as a node's task count and ID."""
 
 
-class Rows(Protocol[R_co]):
+class Rows[R](Protocol):
     """Read-only interface of a table."""
 
-    def get(self, key: str) -> R_co | None: ...
+    def get(self, key: str) -> R | None: ...
 
-    def values(self) -> Iterable[R_co]: ...
+    def values(self) -> Iterable[R]: ...
 
     def __len__(self) -> int: ...
 
     def __contains__(self, key: str) -> bool: ...
 
 
-class _Bucket(Generic[V]):
+class _Bucket[V]:
     """The record keys that share one value in a secondary index, such as the tasks of one service, in insertion order."""
 
     __slots__ = ("keys", "token")
@@ -40,7 +37,7 @@ class _Bucket(Generic[V]):
         self.keys = keys
 
 
-class _Buckets(Generic[V]):
+class _Buckets[V]:
     """A copy-on-write mapping from bucket names to keys with values."""
 
     __slots__ = ("_buckets", "_token")

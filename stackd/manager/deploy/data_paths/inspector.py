@@ -20,7 +20,7 @@ from stackd.api.agent.data_paths import (
     Location,
 )
 from stackd.api.agent.messages import CHANGED_FILES, FILE_CONFLICTS, HAS_FILES, IMAGE_SETTINGS
-from stackd.api.agent.query import A, Q, Query
+from stackd.api.agent.query import Query, QueryRequest, QueryResponse
 from stackd.api.views import WarningView
 from stackd.base.errors import StackdError, Unavailable
 from stackd.base.ids import NodeId
@@ -205,7 +205,9 @@ class PathInspector:
         report = await self._ask(request.node_id, IMAGE_SETTINGS, request, IMAGE_SECONDS + 1)
         return report.settings if report else None
 
-    async def _ask(self, node_id: NodeId, query: Query[Q, A], request: Q, seconds: float) -> A | None:
+    async def _ask[Q: QueryRequest, A: QueryResponse](
+        self, node_id: NodeId, query: Query[Q, A], request: Q, seconds: float
+    ) -> A | None:
         try:
             return await self._session_of(node_id).queries.ask(query, request, seconds)
         except Unavailable as error:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -32,8 +31,6 @@ from stackd.manager.deploy.plan_failures import loss_report, node_loss
 from stackd.manager.dispatcher.fresh_look import FreshLook
 from stackd.manager.sources.plans.planner import SourcePlanner
 from stackd.manager.sources.plans.text import outline
-
-T = TypeVar("T")
 
 
 class PlanHandlers:
@@ -84,7 +81,7 @@ class PlanHandlers:
     async def plan_any_loss(self, request: Empty, caller: Caller) -> LossReportView:
         return await self.predict(loss_report)
 
-    async def predict(self, predict: Callable[[Store, Callable[[], bool]], T]) -> T:
+    async def predict[T](self, predict: Callable[[Store, Callable[[], bool]], T]) -> T:
         """Call `predict` in a thread, with a copy of the state and a function that says whether the caller has left."""
         async with self._lock:
             abandoned = threading.Event()

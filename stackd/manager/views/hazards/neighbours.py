@@ -10,7 +10,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import chain
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from stackd.engine.state.routes.lookups import has_ingress_node
 from stackd.engine.state.view import View
@@ -20,9 +20,7 @@ from stackd.manager.views.hazards.routes import host_routes
 from stackd.manager.views.hazards.wildcard_rules import HostRoute, escape_hazard, find_escapes, wildcard_of
 from stackd.spec.hazards import Hazard
 
-T = TypeVar("T")
-
-_Reader = Callable[[View, Definition], Sequence[T]]
+type _Reader[T] = Callable[[View, Definition], Sequence[T]]
 
 
 class Conflict(NamedTuple):
@@ -92,13 +90,13 @@ class Neighbours:
     def _routes_by_host(self) -> dict[str, list[HostRoute]]:
         return _by_host(chain.from_iterable(self._routes_by_stack.values()))
 
-    def _read_all(self, read: _Reader[T]) -> dict[str, Sequence[T]]:
+    def _read_all[T](self, read: _Reader[T]) -> dict[str, Sequence[T]]:
         names = ("", *sorted(stack.name for stack in self._view.stacks.values()))  # "" has the services without a stack
         running = self._view.memoized(_read_running, {name: (name, read) for name in names}, read.__name__)
         return running | {name: read(self._view, definition) for name, definition in self._changed.items()}
 
 
-def _read_running(view: View, stack: str, read: _Reader[T]) -> Sequence[T]:
+def _read_running[T](view: View, stack: str, read: _Reader[T]) -> Sequence[T]:
     return read(view, running_definition(view, stack))
 
 

@@ -17,7 +17,7 @@ import tarfile
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import requests
 from docker.api import APIClient
@@ -44,8 +44,6 @@ from stackd.images.credentials import describe_refusal, docker_config_dir
 from stackd.images.file_digests import digests_in_archive
 from stackd.images.logins import registry_of
 from stackd.images.rejected_login import NODE_CREDENTIALS, RejectedLoginError
-
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -332,7 +330,7 @@ class DockerApiClient(APIClient):  # type: ignore[misc] # docker-py has no types
         chunks = super()._stream_helper(response, decode)
         yield from chunks if decode else self._registered(response, chunks)
 
-    def _registered(self, response: Any, items: Iterator[T]) -> Iterator[T]:
+    def _registered[T](self, response: Any, items: Iterator[T]) -> Iterator[T]:
         stream = CancellableStream(items, response)
         self._streams.add(stream)
         try:
@@ -379,7 +377,7 @@ def _close_stream(stream: Any) -> None:
         stream.close()
 
 
-def call_translating_errors(client: DockerApiClient, operation: Callable[[DockerApiClient], T]) -> T:
+def call_translating_errors[T](client: DockerApiClient, operation: Callable[[DockerApiClient], T]) -> T:
     """Run a docker-py operation, and translate its exceptions to DockerApiError or TaskFault."""
     try:
         return operation(client)

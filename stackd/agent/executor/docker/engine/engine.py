@@ -18,7 +18,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from stackd.agent.executor.docker.engine.client import (
     CONNECTION_ERRORS,
@@ -52,8 +52,6 @@ from stackd.engine.state.values import NodeDescription
 from stackd.images.model import Platform
 from stackd.util.retry import Backoff
 from stackd.util.timestamps import parse_timestamp
-
-T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
@@ -369,11 +367,11 @@ class DockerEngine:
             params["since"] = _seconds(since)
         return self.submit(Lane.CONTROL, lambda client: client.open_logs(container_id, params))
 
-    def run(self, work: Callable[[], T]) -> Future[T]:
+    def run[T](self, work: Callable[[], T]) -> Future[T]:
         """Run a blocking log read in the thread pool for logs."""
         return self._pools[Lane.LOGS].submit(work)
 
-    def submit(self, lane: Lane, operation: Callable[[DockerApiClient], T]) -> Future[T]:
+    def submit[T](self, lane: Lane, operation: Callable[[DockerApiClient], T]) -> Future[T]:
         """Run a docker-py operation in the thread pool for its category of calls (`lane`), such as pulls or starts. Raises
         TaskFault while Docker is unavailable.
         """
