@@ -16,11 +16,11 @@ PARALLEL := --numprocesses=auto --dist=loadfile
 unexport PYTHONDONTWRITEBYTECODE
 
 DEPLOY := tests/integration/node/test_deploy_and_roll_back.py
-COMPILE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --universal --fork-strategy fewest \
+COMPILE := UV_CUSTOM_COMPILE_COMMAND="make lock" build/lock/bin/uv pip compile --quiet --python-version $(PYTHON_VERSION) \
   --generate-hashes --no-emit-index-url --no-emit-find-links
-# One version of each library must serve all servers, down to Debian 12's Python.
-FOR_SERVERS := $(COMPILE) --python-version 3.11
-RESOLVE := $(FOR_SERVERS) pyproject.toml
+FOR_ALL_SYSTEMS := $(COMPILE) --universal --fork-strategy fewest
+# This lock has no markers, because pip would evaluate them for the computer that assembles the package.
+FOR_SERVERS := $(COMPILE) --python-platform x86_64-manylinux_2_28
 UPGRADE ?= --upgrade
 
 # The start gate's binaries are committed, so that installing stackd needs no compiler. Builds differ between Zig versions.
@@ -92,7 +92,7 @@ test-system: $(STAMP)  ## run the other tests that this machine supports, and li
 test-long: $(STAMP)  ## run the tests with real applications and clients that are too slow for CI; needs root
 	STACKD_LONG=1 $(if $(ARGS),$(BIN)/pytest -m long tests $(ARGS),tests/all.sh $(BIN)/pytest)
 
-test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies (PYTHON=python3.11)
+test-lowest:     ## run the unit tests and one deployment with the oldest allowed dependencies
 	$(call environment,build/lowest,requirements-lowest.txt)
 	build/lowest/bin/pytest -q $(PARALLEL) -p no:cacheprovider tests/unit $(DEPLOY)
 
@@ -200,16 +200,17 @@ build/tools/.installed: packaging/requirements-build.txt
 	$(TOOLS) $(PIP) install --require-hashes --requirement $<
 	@touch $@
 
-deb: build/tools/.installed  ## build the Debian package for this machine's architecture (DEB_ARGS='--architectures arm64': for another)
-	$(TOOLS) packaging/deb/build.py $(DEB_ARGS)
+deb:             ## assemble the Debian package for this machine's architecture (DEB_ARGS='--architectures arm64': for another)
+	@packaging/check-python.sh $(PYTHON)
+	$(PYTHON) -m stackd.packager $(DEB_ARGS)
 
 # The wheel is built from the sdist, so that it holds nothing from earlier builds and proves the sdist complete.
-dist: build/tools/.installed  ## DIST=dist: build the sdist, the wheel, the Debian packages for amd64 and arm64, and their checksums
+dist: build/tools/.installed  ## DIST=dist: build the sdist, the wheel, the Debian packages and tar archives for amd64 and arm64, and their checksums
 	rm -f "$(DIST)"/stackd-*.tar.gz "$(DIST)"/stackd-*.whl "$(DIST)/SHA256SUMS"
 	$(TOOLS) -c 'import sys, setuptools.build_meta as backend; backend.build_sdist(sys.argv[1])' "$(DIST)" >/dev/null
 	$(TOOLS) $(PIP) wheel --no-deps --no-build-isolation --no-cache-dir --wheel-dir "$(DIST)" "$(DIST)"/stackd-*.tar.gz
-	$(TOOLS) packaging/deb/build.py --out "$(DIST)" --architectures amd64 arm64 $(DEB_ARGS)
-	cd "$(DIST)" && sha256sum stackd-*.tar.gz stackd-*.whl stackd_*.deb >SHA256SUMS
+	$(TOOLS) -m stackd.packager --out "$(DIST)" --tar --architectures amd64 arm64 $(DEB_ARGS)
+	cd "$(DIST)" && sha256sum stackd-*.tar.gz stackd-*.whl stackd_*.deb stackd_*.tar.zst >SHA256SUMS
 
 build/docs/.installed: packaging/requirements-docs.txt
 	$(PYTHON) -m venv $(@D)
@@ -231,14 +232,16 @@ key-reference: $(STAMP)  ## write the tables of keys into the JSON schema and do
 transcripts: $(STAMP)  ## record the output of everyday commands again (as root, for the launch)
 	STACKD_RECORD=1 STACKD_LONG=1 $(BIN)/pytest tests/explore/transcripts tests/integration/launch/test_transcript.py -k transcript_of $(ARGS)
 
-lock:            ## regenerate packaging/requirements*.txt (UPGRADE= keeps the locked versions where they still fit)
+lock:            ## regenerate packaging/requirements*.txt and python.lock (UPGRADE= keeps the locked versions where they still fit)
 	$(PYTHON) -m venv build/lock
 	build/lock/bin/python $(PIP) install uv
-	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements.txt --extra dns --extra notify
-	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-dev.txt --extra dev
-	$(RESOLVE) $(UPGRADE) --output-file packaging/requirements-lowest.txt --extra test --resolution lowest-direct
-	$(COMPILE) --python-version $(PYTHON_VERSION) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in
-	$(FOR_SERVERS) $(UPGRADE) --output-file packaging/requirements-build.txt packaging/requirements-build.in
+	$(FOR_SERVERS) $(UPGRADE) --output-file packaging/requirements.txt pyproject.toml --extra dns --extra notify
+	$(FOR_ALL_SYSTEMS) $(UPGRADE) --output-file packaging/requirements-dev.txt pyproject.toml --extra dev
+	$(FOR_ALL_SYSTEMS) $(UPGRADE) --output-file packaging/requirements-lowest.txt pyproject.toml --extra test --resolution lowest-direct
+	$(FOR_ALL_SYSTEMS) $(UPGRADE) --output-file packaging/requirements-docs.txt packaging/requirements-docs.in
+	$(FOR_ALL_SYSTEMS) $(UPGRADE) --output-file packaging/requirements-build.txt packaging/requirements-build.in
+	build/lock/bin/python $(PIP) install --require-hashes --requirement packaging/requirements-build.txt
+	PYTHONPATH=. build/lock/bin/python packaging/lock_python.py $(filter --upgrade,$(UPGRADE))
 
 build/zig-$(ZIG_VERSION)/.installed:
 	$(PYTHON) -m venv $(@D)

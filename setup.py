@@ -27,12 +27,14 @@ def record_commit(tree: str) -> None:
 
 
 def bundle_build_files(tree: str) -> None:
-    """Copy the files into `tree` with which an installed stackd builds its Debian package on a server."""
+    """Copy the files into `tree` with which an installed stackd assembles the package for servers."""
     sources = runpy.run_path("stackd/util/source_files.py")
     for name, path in sources["build_files"]().items():
         target = Path(tree, sources["BUNDLE"], name)
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(path, target)
+    for name in sources["SCHEMAS"]:
+        shutil.copyfile(Path("schemas", name), Path(tree, "stackd/spec", name))
 
 
 class BuildWithCommit(build_py):
@@ -41,8 +43,6 @@ class BuildWithCommit(build_py):
         if not self.editable_mode:
             record_commit(self.build_lib)
             bundle_build_files(self.build_lib)
-            for name in ("stack.schema.json", "settings.schema.json"):  # the cluster file's schema is generated
-                shutil.copyfile(Path("schemas", name), Path(self.build_lib, "stackd/spec", name))
 
 
 class SdistWithCommit(sdist):

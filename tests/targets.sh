@@ -18,8 +18,8 @@ make docs
 grep -q 'Rotate the database password' build/site/search/search_index.json
 make check-enter
 make test-long ARGS='--collect-only -qq'
-make deb DEB_ARGS="--system-python --out $scratch"
-make dist DIST="$scratch/dist" DEB_ARGS=--system-python
+make deb DEB_ARGS="--out $scratch"
+make dist DIST="$scratch/dist"
 dpkg-deb --extract "$scratch"/stackd_*.deb "$scratch/deb"
 "$scratch/deb/usr/lib/stackd/bin/python3" -I "$scratch/deb/usr/bin/stackd" validate -f examples/stacks/hello
 make test-vm --assume-old=deb ARGS='--setup-plan -qqq' >/dev/null  # boots nothing: that takes many minutes

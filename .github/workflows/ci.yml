@@ -46,6 +46,9 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: make dist
       - name: Check that the tag names the version, and that both packages exist
         run: ls "dist/stackd-${GITHUB_REF_NAME#v}.tar.gz" "dist/stackd_${GITHUB_REF_NAME#v}"_{amd64,arm64}.deb

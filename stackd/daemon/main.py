@@ -46,7 +46,7 @@ from stackd.daemon.local_api.images import ImageHandlers
 from stackd.daemon.local_api.local_tasks import LocalTaskHandlers
 from stackd.daemon.local_api.node import NodeHandlers
 from stackd.daemon.options import Observer, UpOptions
-from stackd.daemon.packages import DAEMON_PACKAGES
+from stackd.daemon.packages import replaceable_packages
 from stackd.daemon.roles.manager_code import is_manager
 from stackd.daemon.roles.supervisor import Supervisor, reason_of
 from stackd.daemon.state.data_dir import DataDir, NodeMode
@@ -293,7 +293,7 @@ async def _run_stop_tasks(options: UpOptions) -> list[StopTasksProgress]:
 def run_node(options: UpOptions, observer: Observer | None) -> int:
     """Run a node in the foreground until it is stopped. This is the implementation of `stackd.daemon.run_up`."""
     _set_up_process(options)
-    pinned_code.pin(DAEMON_PACKAGES)
+    pinned_code.pin(replaceable_packages())
     return asyncio.run(_run(options, observer))
 
 

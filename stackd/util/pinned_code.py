@@ -146,7 +146,7 @@ def _saved(packages: Sequence[str], file: IO[bytes]) -> _Copy:
 def _files_of(package: str) -> Iterator[tuple[str, str]]:
     """Yield the module name and path of each file of a package or single module. The name of a data file is empty."""
     spec = find_spec(package)
-    if spec is None:
+    if spec is None or spec.origin in ("built-in", "frozen"):
         return
     if spec.submodule_search_locations is None and spec.origin:
         yield package, spec.origin

@@ -1,7 +1,7 @@
-"""Lists the files from which the Debian package is built.
+"""Lists the files from which the package for servers is assembled.
 
-An installed stackd has all of them, so that it can send them to a server. The builds run this module before stackd is
-installed, so it imports only the standard library.
+An installed stackd has all of them. setup.py runs this module before stackd is installed, so it imports only the standard
+library.
 """
 
 from __future__ import annotations
@@ -11,25 +11,25 @@ from pathlib import Path
 BUNDLE = "stackd/build_files"
 """The folder of an installed stackd that has the `build_files`. In a checkout, they are at the top."""
 
+SCHEMAS = ("stack.schema.json", "settings.schema.json")
+"""The files of `schemas/` that an installed stackd has in `stackd/spec`. The cluster file's schema is generated."""
+
 _ROOT = Path(__file__).parents[2]
 _BUILD_FILES = (
     "CHANGELOG.md",
     "LICENSE",
-    "MANIFEST.in",
     "NOTICE",
-    "README.md",
-    "pyproject.toml",
-    "setup.py",
     "schemas/*.json",
     "packaging/*.service",
     "packaging/deb/*",
+    "packaging/python.lock",
     "packaging/requirements.txt",
     "packaging/requirements-build.txt",
 )
 
 
 def build_files(root: Path = _ROOT) -> dict[str, Path]:
-    """Return the files that the build needs beside the Python package, by their paths in a checkout."""
+    """Return the files that the assembly needs beside the Python package, by their paths in a checkout."""
     if (root / BUNDLE).is_dir():
         root /= BUNDLE
     found = (path for pattern in _BUILD_FILES for path in root.glob(pattern))
@@ -37,7 +37,7 @@ def build_files(root: Path = _ROOT) -> dict[str, Path]:
 
 
 def source_files(root: Path = _ROOT) -> dict[str, Path]:
-    """Return all files that the build needs, by their paths in a checkout."""
+    """Return all files that the assembly needs, by their paths in a checkout."""
     files = build_files(root)
     for path in (root / "stackd").rglob("*"):
         if path.is_file() and path.parent.name != "__pycache__" and not path.is_relative_to(root / BUNDLE):

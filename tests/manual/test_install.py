@@ -30,9 +30,8 @@ def simulate_apt(command, folder):
 @pytest.mark.long
 def test_the_package_is_built_and_accepted_by_apt_and_the_service_starts(tmp_path):
     """apt only simulates the installation here. tests/vm runs the same commands under systemd."""
-    build = PAGE["Get the package"].command(1)
+    build = PAGE["Get the package"].command()
     subprocess.run([*build.split(), f"DEB_ARGS=--out {tmp_path}"], cwd=ROOT, check=True)
-    simulate_apt(PAGE["Get the package"].command(0), tmp_path)
     assert "Inst stackd " in simulate_apt(PAGE["Install the package"].command(), tmp_path)
     with operator_of(tmp_path, managers=0) as user:
         user.manager.stop()

@@ -9,7 +9,6 @@ from functools import cache, partial
 from pathlib import Path
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
-PYTHON_3_12 = Path(__file__).parents[2] / "build/python3.12"
 AXE = Path(__file__).parents[2] / "build/axe/node_modules/axe-core/axe.min.js"
 POSTGRES = next((path.parent for path in sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"), reverse=True)), None)
 """Directory of Debian's PostgreSQL server binaries, which are not on the PATH."""
@@ -76,10 +75,6 @@ def _private_binfmt() -> str | None:
     return "a user namespace can't have its own binfmt_misc, which needs Linux 6.7" if done.returncode else None
 
 
-def _python_3_12() -> str | None:
-    return None if PYTHON_3_12.exists() else f"no Python 3.12 (micromamba create -p {PYTHON_3_12} -c conda-forge python=3.12)"
-
-
 def _wireguard() -> str | None:
     missing = [tool for tool in ("wg", "wireguard-go") if not shutil.which(tool, path=_search_path())]
     return f"missing: {', '.join(missing)}" if missing else None
@@ -134,7 +129,6 @@ _CHECKS = {
     "systemd": partial(_program, "systemd-analyze"),
     "debootstrap": _debootstrap,
     "binfmt": _private_binfmt,
-    "python3.12": _python_3_12,
     "registry": partial(_program, "docker-registry"),
     "wireguard": _wireguard,
     "chromium": _chromium,

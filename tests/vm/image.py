@@ -106,7 +106,7 @@ class Image:
         for old in (self.tree.root / "root").glob("*.deb"):
             old.unlink()
         shutil.copy(package, self.tree.root / "root")
-        self.tree.precompile(f"/root/{package.name}")
+        self.tree.precompile(package)
 
     def _configure(self) -> None:
         root = self.tree.root

@@ -313,6 +313,8 @@ class VersionResponse(Message, frozen=True, kw_only=True):
     pid: int
     node_id: str = ""
     commit: str = ""
+    python: str = ""
+    openssl: str = ""
 
 
 VIEWER, DEPLOYER = UserRole.VIEWER, UserRole.DEPLOYER

@@ -1,9 +1,9 @@
 # Installs stackd's package and Docker on a Debian or Ubuntu server. installation.py runs it as root.
 #
-# Arguments: ACTION KIND DIGEST DOCKER [TOOL...]
+# Arguments: ACTION DIGEST SIZE DOCKER [TOOL...]
 #   ACTION  `prepare` gets all files ready and restarts nothing; `install` then installs them
-#   KIND    what stdin has for `prepare`: `source` (a tar archive), `package`, or `none`
-#   DIGEST  its SHA-256
+#   DIGEST  the SHA-256 of stackd's package, which stdin has for `prepare`, or `none`
+#   SIZE    its size in MB
 #   DOCKER  `yes` or `no`
 #   TOOL    a package that `prepare` installs. stackd runs without it, so a failure is only reported
 #
@@ -13,7 +13,7 @@ umask 022
 export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive PATH=/usr/sbin:/usr/bin:/sbin:/bin
 export NEEDRESTART_SUSPEND=1 # otherwise Ubuntu restarts other services
 
-action=$1 kind=$2 digest=$3 docker=$4
+action=$1 digest=$2 size=$3 docker=$4
 shift 4
 work=/var/cache/stackd-install # /tmp may be in memory
 package=$work/$digest.deb
@@ -59,7 +59,7 @@ try_install() { # ARGUMENT...
 apt_install() { try_install "$@" || fail; }
 
 wanted_packages() {
-  [ "$kind" = none ] || echo "$package"
+  [ "$digest" = none ] || echo "$package"
   [ "$docker" = yes ] || return 0
   echo docker.io
   for separate in docker-cli docker-buildx; do
@@ -69,37 +69,17 @@ wanted_packages() {
   done
 }
 
-build() {
-  if ! try python3 -c 'import ensurepip'; then
-    step "install python3-venv"
-    apt_install python3-venv ca-certificates
-  fi
-  step "build the package, which takes a few minutes"
-  (
-    cd "$work/build"
-    export TMPDIR="$PWD" PIP_NO_CACHE_DIR=1
-    try tar --extract --gzip --touch --file received &&
-      try python3 -m venv tools &&
-      try tools/bin/pip install --require-hashes --requirement packaging/requirements-build.txt &&
-      try tools/bin/python packaging/deb/build.py
-  ) || fail
-  mv "$work"/build/stackd_*.deb "$work/build/received"
-}
-
 keep_package() {
-  rm -rf "$work/build" "$work"/*.deb
-  mkdir "$work/build"
-  mv "$received" "$work/build/received"
-  [ "$kind" = package ] || build
-  chmod 644 "$work/build/received" # apt reads it as another user
-  sync "$work/build/received"
-  mv "$work/build/received" "$package"
-  rm -r "$work/build"
+  rm -f "$work"/*.deb
+  mv "$received" "$work/received"
+  chmod 644 "$work/received" # apt reads it as another user
+  sync "$work/received"
+  mv "$work/received" "$package"
 }
 
 # This comes before the lock, because a connection that goes silent would keep it for hours.
-if [ "$action" = prepare ] && [ "$kind" != none ]; then
-  step "send the $kind"
+if [ "$action" = prepare ] && [ "$digest" != none ]; then
+  step "send the package ($size MB)"
   received=$(mktemp /var/tmp/stackd-XXXXXX)
   trap 'rm -f "$received"' EXIT
   trap 'exit 1' HUP PIPE TERM
@@ -119,7 +99,7 @@ case $action in
   prepare)
     step "update the package lists"
     try_unlocked apt-get update --quiet || step "go on with the old lists of the sources that failed (see $log)"
-    [ "$kind" = none ] || [ -e "$package" ] || keep_package
+    [ "$digest" = none ] || [ -e "$package" ] || keep_package
     step "download the packages"
     apt_install --download-only --reinstall $(wanted_packages)
     for tool; do

@@ -13,7 +13,7 @@ package_option = click.option(
     "--package",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="Install this file from `make deb`, for a server that can't reach PyPI (default: build the package there).",
+    help="Install this file from `make deb`, if this computer is offline (default: assemble the package here).",
 )
 _INSTALL = click.option("--install", is_flag=True, help="Install what the server lacks without asking. Scripts need this.")
 

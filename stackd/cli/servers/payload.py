@@ -1,24 +1,19 @@
-"""The file from which a server gets stackd: this computer's source, or a package of the user's."""
+"""The Debian package that a server gets: one that this computer assembles, or a file of the user's."""
 
 from __future__ import annotations
 
 import functools
-import gzip
-import hashlib
-import io
-import os
 import re
-import tarfile
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Literal
+
+import click
 
 from stackd import __version__
 from stackd.base.errors import Refused
 from stackd.cli.servers.server import Server
 from stackd.cli.servers.system import System
 from stackd.util.build_commit import build_commit
-from stackd.util.source_files import source_files
 
 _MAX_PACKAGE_BYTES = 512 << 20
 _CONTROL_BYTES = 2 << 20
@@ -27,26 +22,29 @@ _CONTROL_BYTES = 2 << 20
 
 @dataclass(frozen=True, slots=True)
 class Payload:
-    kind: Literal["source", "package"]
     version: str
-    data: bytes = field(repr=False)
+    architecture: str
     commit: str = ""
     """The commit that it was made from, or "" if that is unknown."""
+    given: bytes | None = field(default=None, repr=False)
+    """The content of the user's file. Without one, nothing is assembled before `read` is called."""
 
-    @property
-    def digest(self) -> str:
-        return hashlib.sha256(self.data).hexdigest()
+    def read(self) -> bytes:
+        """Return the package. Raises StackdError if it can't be assembled."""
+        if self.given is not None:
+            return self.given
+        return _assemble(self.architecture)
 
     def describe(self) -> str:
-        if self.kind == "package":
+        if self.given is not None:
             return f"stackd {self.version}, from your package file"
-        return f"stackd {self.version}, which is built on a server with python3-venv and libraries from PyPI"
+        return f"stackd {self.version} with its own Python, which this computer assembles from conda-forge and PyPI"
 
 
 def payload_for(server: Server, system: System, package: Path | None) -> Payload:
-    """Return the package file if there is one, and otherwise the source. Raises Refused if the file doesn't suit."""
+    """Return the package file if there is one, and otherwise this stackd. Raises Refused if the file doesn't suit."""
     if package is None:
-        return Payload("source", __version__, source_archive(), build_commit())
+        return Payload(__version__, system.architecture, build_commit())
 
     def refusal(cause: str) -> Refused:
         hint = f"run `make dist` in a clone of stackd, and pass dist/stackd_VERSION_{system.architecture}.deb"
@@ -63,7 +61,7 @@ def payload_for(server: Server, system: System, package: Path | None) -> Payload
         raise refusal("it is not stackd's Debian package")
     if fields.get("Architecture") != system.architecture:
         raise refusal(f"it is for {fields.get('Architecture')}, and the server has {system.architecture}")
-    return Payload("package", python_version(fields["Version"]), data, fields.get("Commit", ""))
+    return Payload(python_version(fields["Version"]), system.architecture, fields.get("Commit", ""), data)
 
 
 def python_version(debian_version: str) -> str:
@@ -71,20 +69,14 @@ def python_version(debian_version: str) -> str:
 
 
 @functools.cache
-def source_archive() -> bytes:
-    """Return this stackd's source as a tar archive. The same files give the same bytes, so a server can reuse its build."""
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as archive:
-        for name, path in sorted(source_files().items()):
-            data = path.read_bytes()
-            if name == "stackd/commit.txt":  # a checkout has only git's placeholder there
-                data = f"{build_commit()}\n".encode()
-            entry = tarfile.TarInfo(name)
-            entry.size = len(data)
-            if os.access(path, os.X_OK):
-                entry.mode = 0o755
-            archive.addfile(entry, io.BytesIO(data))
-    return gzip.compress(buffer.getvalue(), compresslevel=6, mtime=0)
+def _assemble(architecture: str) -> bytes:
+    from stackd.packager.assembly import Assembly  # most runs of these commands install nothing
+    from stackd.packager.target import ARCHITECTURES
+
+    def announce(step: str) -> None:
+        click.echo(f"==> assemble the package for {architecture}: {step}", err=True)
+
+    return Assembly(ARCHITECTURES[architecture], announce).debian_package()
 
 
 @functools.cache

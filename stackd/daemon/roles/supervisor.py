@@ -56,6 +56,7 @@ from stackd.daemon.state.identity import new_identity
 from stackd.engine.state.values import Role as NodeRole
 from stackd.manager.core.watermark import Watermark
 from stackd.security.keyring import NodeKeys
+from stackd.util import runtime_versions
 from stackd.util.build_commit import build_commit
 
 if TYPE_CHECKING:
@@ -284,7 +285,13 @@ class Supervisor:
     def _non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:
         """Build the router of a node that isn't a manager, which rejects cluster calls with `why`."""
         version = VersionResponse(
-            version=__version__, commit=build_commit(), data_dir=str(self.options.data_dir), pid=os.getpid(), node_id=node_id
+            version=__version__,
+            commit=build_commit(),
+            data_dir=str(self.options.data_dir),
+            pid=os.getpid(),
+            node_id=node_id,
+            python=runtime_versions.PYTHON,
+            openssl=runtime_versions.OPENSSL,
         )
         called = self._metrics.called if self._metrics is not None else None
         return RpcRouter(handlers_of(NonManagerHandlers(why, version, self._stop_daemon)), otherwise=why, called=called)

@@ -17,6 +17,7 @@ from stackd.engine.admit.precondition import Precondition
 from stackd.engine.state.store import View
 from stackd.manager.core.writer import Writer
 from stackd.manager.sources.options import Reread
+from stackd.util import runtime_versions
 
 
 class SourceControl(Protocol):
@@ -99,6 +100,8 @@ class DaemonHandlers:
             data_dir=identity.data_dir,
             pid=identity.pid,
             node_id=identity.node_id,
+            python=runtime_versions.PYTHON,
+            openssl=runtime_versions.OPENSSL,
         )
 
     @handles(service.WHO)

@@ -122,8 +122,7 @@ class Owner:
 @pytest.fixture
 def packaged_command(tmp_path):
     """Build the Debian package, unpack it, and return the path of its `stackd`."""
-    build = [sys.executable, EXAMPLE.parents[2] / "packaging/deb/build.py", "--system-python", "--out", tmp_path]
-    subprocess.run(build, check=True)
+    subprocess.run([sys.executable, "-m", "stackd.packager", "--out", tmp_path], check=True)
     root = tmp_path / "root"
     subprocess.run(["dpkg-deb", "--extract", *tmp_path.glob("stackd_*.deb"), root], check=True)
     command = root / "usr/bin/stackd"

@@ -1,5 +1,6 @@
 """A laptop whose user has no root, a private Gitea beside it, and servers that it reaches with ssh."""
 
+import hashlib
 import os
 import shlex
 import shutil
@@ -7,7 +8,8 @@ import subprocess
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from stackd.cli.servers.payload import Payload, source_archive
+from stackd.util.build_commit import build_commit
+from stackd.util.source_files import source_files
 from tests.integration.install.conftest import ROOT, package_in
 from tests.manual.pages import Page
 from tests.support.builders.sources import write
@@ -32,7 +34,8 @@ SITE = {
 def cached(name, create):
     """Return a folder that `create` has filled, and keep it until stackd's source changes."""
     folder = CACHE / name
-    stamp = folder / Payload("source", "", source_archive()).digest
+    source = b"".join(path.read_bytes() for _, path in sorted(source_files().items()))
+    stamp = folder / hashlib.sha256(build_commit().encode() + source).hexdigest()
     with cache_lock(folder):
         if not stamp.exists():
             shutil.rmtree(folder, ignore_errors=True)
@@ -117,7 +120,8 @@ def laptop_and_servers(folder, repository, tree, count):
         else:
             *hosts, own = exits.enter_context(network_of_hosts(count + 1)).hosts
         laptop_tree = server_tree("trixie", "laptop", "pipx", "git", "curl", "ca-certificates")
-        system = exits.enter_context(booted_debian(laptop_tree, folder / "laptop", own, ""))
+        system = exits.enter_context(booted_debian(laptop_tree, folder / "laptop", own, "", is_laptop=True))
+        _install_python(folder / "laptop")
         system.run("useradd -m -s /bin/bash ann; runuser -u ann -- ssh-keygen -q -t ed25519 -N '' -f ~ann/.ssh/id_ed25519")
         key = system.run("cat ~ann/.ssh/id_ed25519.pub")
         if ON_GUESTS:
@@ -133,6 +137,17 @@ def laptop_and_servers(folder, repository, tree, count):
         laptop.run(f"git init -qb main && git remote add origin {laptop.url}")
         _install_stackd(laptop)
         yield laptop
+
+
+def _install_python(root):
+    """Give the laptop a Python 3.14, which Debian lacks. With that of the package, this shows that a node can assemble too."""
+    script = """
+        mkdir opt/python
+        dpkg-deb --fsys-tarfile "$0" | tar -x -C opt/python --strip-components=4 ./usr/lib/stackd/bin ./usr/lib/stackd/lib
+        opt/python/bin/python3 -m compileall -q -s . -p / ./opt/python/lib
+        ln -s /opt/python/bin/$(readlink opt/python/bin/python3) usr/local/bin/
+    """
+    subprocess.run(["sh", "-ec", script, current_package()], cwd=root, check=True)
 
 
 def _set_up_home(laptop, repository):

@@ -2,17 +2,20 @@
 
 import json
 import platform
+import shutil
 import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
+from stackd.packager.python_lock import archives_for
+from stackd.packager.target import ARCHITECTURES
 from stackd.util.build_commit import build_commit
 from tests.integration.install.conftest import package_in
+from tests.manual.pages import Page
 from tests.support.hosts.debian_tree import DebianTree
 from tests.support.hosts.emulation import emulating_arm64
-from tests.support.needs import PYTHON_3_12
 from tests.support.servers.route53 import OPTIONS, route53
 
 pytestmark = [pytest.mark.long, pytest.mark.needs("root", "debootstrap"), pytest.mark.timeout(1800)]
@@ -27,16 +30,6 @@ DOCKER_CE = """
 """
 """Installs a stand-in for Docker's own package, which conflicts with Debian's packages of the same programs."""
 
-UBUNTU_PYTHON = """
-    cd /tmp && mkdir -p python/DEBIAN python/usr/bin python/usr/lib
-    printf '%s\\n' 'Package: python3' 'Version: 3.12.3' 'Architecture: all' 'Maintainer: test' 'Description: stand-in' \\
-        >python/DEBIAN/control
-    ln -s /opt/python/bin/python3.12 python/usr/bin/python3
-    ln -s /opt/python/lib/python3.12 python/usr/lib/
-    dpkg-deb --build python python.deb && dpkg --install python.deb && apt-mark hold python3
-"""
-"""Makes /opt/python the system's Python. Ubuntu 24.04 has version 3.12, which no Debian release has."""
-
 STACK = """
 name: shop
 x-stackd: {executor: process}
@@ -44,7 +37,7 @@ services:
   web:
     image: python
     command:
-      - /usr/bin/python3
+      - /usr/lib/stackd/bin/python3
       - -uc
       - import os, signal, sys; print("runs on", os.uname().machine, sys.version); signal.pause()
 """
@@ -63,6 +56,13 @@ DEPLOY = """
 """
 
 LIBRARIES = "apprise, bcrypt, _cffi_backend, cryptography.x509, grpc, msgspec, pyrage, rpds, _ruamel_yaml, stackd.daemon.main"
+
+SYSTEM_DATA = """
+import os, ssl, zoneinfo
+assert ssl.create_default_context().cert_store_stats()["x509_ca"] > 100
+assert os.path.samefile(ssl.get_default_verify_paths().cafile, "/etc/ssl/certs/ca-certificates.crt")
+assert os.path.samefile(zoneinfo.TZPATH[0] + "/Europe/Paris", "/usr/share/zoneinfo/Europe/Paris")
+"""
 
 
 @contextmanager
@@ -87,41 +87,40 @@ def deploy_from_git(debian):
     return debian.run("useradd --create-home ann; timeout 1200 unshare --net runuser -u ann -- bash -e /tmp/deploy")
 
 
-@pytest.fixture(params=["3.11", pytest.param("3.12", marks=pytest.mark.needs("python3.12")), "3.13"])
-def python(request):
-    return request.param
-
-
-@pytest.fixture
-def debian(python, tmp_path, dist):
-    suite = "bookworm" if python == "3.11" else "trixie"
-    with minimal_debian(suite, tmp_path / "root", package_in(dist)) as tree:
-        if python == "3.12":
-            subprocess.run(["cp", "--archive", PYTHON_3_12, tree.root / "opt/python"], check=True)
-            tree.run(UBUNTU_PYTHON)
+@pytest.fixture(params=["bookworm", "trixie"])
+def debian(request, tmp_path, dist):
+    with minimal_debian(request.param, tmp_path / "root", package_in(dist)) as tree:
         yield tree
+
+
+def locked_version(name, package):
+    """Return the version of a conda package for the architecture of a package file."""
+    architecture = ARCHITECTURES[package.stem.rpartition("_")[2]]
+    archives = archives_for((CHECKOUT / "packaging/python.lock").read_text(), architecture)
+    return next(archive.version for archive in archives if archive.name == name)
 
 
 @pytest.mark.needs("binfmt")
 @pytest.mark.skipif(platform.machine() == "aarch64", reason="here the other tests use the arm64 package")
 def test_arm64_package_installs_and_deploys_under_emulation(tmp_path, dist):
     """Python and all libraries are arm64's. The programs that serve any architecture, such as apt and git, stay native."""
-    with minimal_debian("trixie", tmp_path / "root", package_in(dist, "arm64")) as native:
-        native.run("apt-get install -y --no-install-recommends qemu-user python3-minimal")
-        native.precompile("/tmp/stackd_*.deb")
-        native.run("apt-get purge -y --autoremove python3-minimal")
+    package = package_in(dist, "arm64")
+    with minimal_debian("trixie", tmp_path / "root", package) as native:
+        native.run("apt-get install -y --no-install-recommends qemu-user")
+        native.precompile(package)
         with emulating_arm64(native) as debian:
             debian.run("apt-get install -y --no-install-recommends /tmp/stackd_*.deb")
             debian.run(f"/usr/lib/stackd/bin/python3 -I -c 'import {LIBRARIES}'")
-            assert "runs on aarch64 3.13." in deploy_from_git(debian)
+            assert f"runs on aarch64 {locked_version('python', package)} " in deploy_from_git(debian)
 
 
-def test_package_installs_beside_docker_ce_and_deploys_and_a_purge_leaves_only_the_data(debian, python):
+def test_package_installs_beside_docker_ce_and_deploys_and_a_purge_leaves_only_the_data(debian, dist):
     debian.run(DOCKER_CE)
     debian.run("cd /tmp; apt-get install -y ./stackd_*.deb")
     debian.run("dpkg --verify stackd; dpkg --status docker-ce | grep 'ok installed'")
     debian.run("for program in git gpg haproxy nft restic ssh; do command -v $program; done")
     assert "linux-image" not in debian.run("dpkg --get-selections")
+    debian.run(f"test ! -e /usr/bin/python3; /usr/lib/stackd/bin/python3 -I -c '{SYSTEM_DATA}'")
     debian.run(f"/usr/lib/stackd/bin/python3 -I -c 'import {LIBRARIES}'")
     with route53() as server:
         request = json.dumps(["route53", OPTIONS, ["present", "_acme-challenge.example.com", "proof"]])
@@ -131,8 +130,23 @@ def test_package_installs_beside_docker_ce_and_deploys_and_a_purge_leaves_only_t
     version = json.loads(debian.run("stackd version -o json"))
     assert version["commit"] == build_commit()
     assert debian.run("dpkg-query --show --showformat '${Version}' stackd") == version["version"].replace(".dev", "~dev")
-    assert f"runs on {platform.machine()} {python}." in deploy_from_git(debian)
+    assert [version[name] for name in ("python", "openssl")] == [
+        locked_version(name, package_in(dist)) for name in ("python", "openssl")
+    ]
+    assert f"runs on {platform.machine()} {version['python']} " in deploy_from_git(debian)
 
     debian.run("mkdir -p /var/lib/stackd/process/volumes/data; touch /etc/default/stackd; apt-get purge -y stackd")
     left = debian.run("find /etc /usr /var/lib/stackd -name '*stackd*' -o -path '*/volumes/data'")
     assert left.split() == ["/var/lib/stackd", "/var/lib/stackd/process/volumes/data"]
+
+
+def test_tar_archive_installs_as_documented_and_deploys(tmp_path, dist):
+    package = package_in(dist)
+    with minimal_debian("trixie", tmp_path / "root", package) as debian:
+        debian.run("apt-get install -y --no-install-recommends ca-certificates git libseccomp2 netbase tzdata zstd")
+        shutil.copy(package.with_suffix(".tar.zst"), debian.root / "tmp")
+        steps = Page("getting-started/install.md")["Install the tar archive"].text
+        debian.run(f"chmod 775 /usr/share; cd /tmp\n{steps}")
+        assert debian.run("stat --format=%a /usr/share") == "775\n"
+        debian.run(f"/usr/lib/stackd/bin/python3 -I -c '{SYSTEM_DATA}'")
+        assert "runs on" in deploy_from_git(debian)

@@ -11,18 +11,18 @@ ELF_MACHINE_OFFSET = 18
 STACK = "name: shop\nx-stackd: {executor: process}\nservices: {web: {image: busybox, command: [sleep, '999']}}\n"
 
 
-def test_checksums_cover_the_sdist_the_wheel_and_both_packages(dist):
-    assert run("sha256sum", "--check", "SHA256SUMS", cwd=dist).count(": OK") == 4
+def test_checksums_cover_the_sdist_the_wheel_the_packages_and_the_tar_archives(dist):
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd=dist).count(": OK") == 6
 
 
 @pytest.mark.parametrize(("architecture", "elf_machine"), [("amd64", 62), ("arm64", 183)])
-def test_package_has_libraries_only_for_its_architecture_and_for_each_python(dist, tmp_path, architecture, elf_machine):
+def test_package_has_an_interpreter_and_libraries_only_for_its_architecture(dist, tmp_path, architecture, elf_machine):
     package = package_in(dist, architecture)
     assert run("dpkg-deb", "--field", package, "Architecture").strip() == architecture
     run("dpkg-deb", "--extract", package, tmp_path)
-    packages = tmp_path / "usr/lib/stackd/packages"
-    assert {path.read_bytes()[ELF_MACHINE_OFFSET] for path in packages.rglob("*.so")} == {elf_machine}
-    assert {path.name.split("-")[1] for path in packages.glob("msgspec/*.so")} == {"311", "312", "313", "314"}
+    home = tmp_path / "usr/lib/stackd"
+    binaries = [home / "bin/python3", *home.glob("lib/*.so.*"), *home.rglob("*.so")]
+    assert {path.read_bytes()[ELF_MACHINE_OFFSET] for path in binaries} == {elf_machine}
 
 
 @pytest.fixture(params=["whl", "deb", "git"])

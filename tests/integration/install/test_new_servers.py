@@ -1,7 +1,6 @@
 """A new user goes from servers with only sshd to a running cluster, as README.md says."""
 
 import json
-import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
@@ -38,6 +37,7 @@ services:
     ports: ["8080:8000"]
     command: [sh, -c, "echo VERSION $$(hostname) >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"]
     init: true
+    x-stackd: {route: {host: shop.test, port: 8000, tls: "off"}}
     deploy: {mode: global, update_config: {monitor: 1s}}
 """
 
@@ -49,8 +49,7 @@ def tree_without_stackd():
     package = current_package()
     tree = server_tree("trixie", "prepared", "docker.io", "docker-cli", "docker-buildx", *package_relations(package, "Depends"))
     if not (tree.root / "usr/lib/stackd").exists():
-        shutil.copy(package, tree.root / "tmp")
-        tree.precompile(f"/tmp/{package.name}")
+        tree.precompile(package)
     return tree
 
 
@@ -62,6 +61,7 @@ def test_launch_prepares_a_bare_server_despite_a_held_lock_and_a_dropped_connect
 
         packages = server.run("dpkg --get-selections")
         assert "bypass ufw" in laptop.run(f"{launch} --dry-run")
+        laptop.run("test ! -e ~/.cache/stackd")
         assert "with --install" in laptop.run(launch, code=3)
         assert server.run("dpkg --get-selections; ls /var/cache/stackd* 2>/dev/null || true") == packages
 
@@ -99,15 +99,19 @@ def test_a_user_with_sudo_launches_on_debian_12_and_adds_a_worker(tmp_path, repo
 
 def test_the_readme_gives_two_bare_servers_encryption_without_a_warning_or_an_unnamed_change(tmp_path, repository):
     with laptop_and_servers(tmp_path, repository, tree_without_stackd(), 2) as laptop:
-        install = f"--install --package {laptop.copy(current_package())}"
         laptop.push({"README": "no stack yet"})
         init, add = (laptop.reworded(README["Run a cluster that follows git"].command(number)) for number in (0, 1))
 
         unreadable = init.replace("shop.git", "mistyped.git")
-        assert "nothing was installed" in laptop.run(f"{unreadable} {install}", code=3)
+        assert "nothing was installed" in laptop.run(f"{unreadable} --install", code=3)
 
-        said = laptop.run(f"{init} {install}") + laptop.run(f"{add} {install}")
+        unreachable = laptop.run(f"STACKD_CONDA_MIRROR={laptop.gitea.address}/none {init} --install", code=1)
+        assert "STACKD_CONDA_MIRROR" in unreachable
+        laptop.servers[0].run("test ! -e /var/log/stackd-install.log")
+
+        said = laptop.run(f"{init} --install") + laptop.run(f"{add} --install")
         assert "warning" not in said
+        assert said.count("compress the package") == 1
         for server in laptop.servers:
             server.import_busybox("site:1")
         laptop.push({"shop.yaml": STACK})
@@ -118,7 +122,12 @@ def test_the_readme_gives_two_bare_servers_encryption_without_a_warning_or_an_un
             assert int(server.run("wg show all transfer").split()[2])
             assert server.run("systemctl is-active haproxy || systemctl is-enabled haproxy || true") == "inactive\ndisabled\n"
             assert not {"needrestart", "libpam-cap"} & set(server.run("dpkg --get-selections").split())
-        assert "to its commit" in " ".join(laptop.run(f"stackd node upgrade {laptop.servers[1].login} --dry-run").split())
+            server.run("test ! -e /usr/bin/python3 && test $(wc -l </etc/hosts) = 2")  # only Debian's mirror has an address
+        laptop.run("stackd node update --entry on node2")
+        laptop.run(f"timeout 60 sh -c \"until curl -sf -H 'Host: shop.test' {laptop.servers[1].address}; do sleep 1; done\"")
+        upgrade = f"stackd node upgrade {laptop.servers[1].login} --dry-run"
+        assert "already has" in laptop.run(upgrade)
+        assert "to its commit" in " ".join(laptop.run(f"{upgrade} --package {laptop.copy(current_package())}").split())
 
 
 def test_three_nodes_are_formed_from_bare_servers_and_deploy_a_push(tmp_path, repository):

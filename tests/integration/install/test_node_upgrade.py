@@ -16,6 +16,7 @@ from tests.manual.pages import Page
 from tests.released.releases import PREVIOUS_RELEASE, Release
 from tests.support.hosts.booted_debian import CACHE, server_tree
 from tests.support.hosts.debian_tree import package_relations
+from tests.support.hosts.dockerd import wait_until
 
 pytestmark = [
     pytest.mark.long,
@@ -40,6 +41,29 @@ FENCED_SERVICE = """
     x-stackd: {fence: true}
     deploy: {update_config: {monitor: 1s}}
 """
+BUILT_IN_STACK = """
+name: shop
+x-stackd: {executor: process}
+services:
+  web:
+    image: site:1
+    command: [sh, -c, "echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"]
+    ports: ["8080:8000"]
+    x-stackd: {route: [{host: shop.test, port: 8000, tls: "off"}]}
+    deploy: {mode: global, update_config: {monitor: 1s}}
+"""
+TERMINAL_STACK = """
+name: NAME
+x-stackd: {executor: process}
+services:
+  shell:
+    image: site:1
+    command: [sleep, "100000"]
+    tty: true
+    stdin_open: true
+    deploy: {placement: {constraints: [node.role == worker]}, update_config: {monitor: 1s}}
+"""
+"""The monitor of such a task imports a module late."""
 
 
 def released_tree():
@@ -69,6 +93,8 @@ def form_cluster(laptop, stack, managers):
         role = "--manager" if number <= managers else ""
         laptop.run(f"stackd node add {server.login} {role} --entry --no-port-check")
     laptop.run("stackd cluster update --autolock >/dev/null 2>&1")
+    if "executor: process" in stack:
+        first.run("docker save --output /tmp/site.tar site:1; stackd image push --file /tmp/site.tar")
     laptop.push({"shop.yaml": stack})
     laptop.run("stackd sync --wait || stackd sync --wait")  # an election, which is likely on guests, ends a sync
 
@@ -81,13 +107,17 @@ def containers(laptop):
     return [server.run("docker ps --all --no-trunc --format '{{.Names}} {{.ID}}' | sort") for server in laptop.servers]
 
 
+def web_processes(laptop):
+    return [server.run("pidof httpd") for server in laptop.servers]
+
+
 @contextmanager
-def undisturbed(laptop):
+def undisturbed(laptop, tasks=containers):
     """Request each node's route and port during the block. Check that all requests succeed, and that no task is replaced."""
     urls = " ".join(f"{server.address}:{port}" for server in laptop.servers for port in (80, 8080))
     request = f"curl -sS -m {10 * SLOWDOWN} -H 'Host: shop.test' {urls}"
     laptop.run(f'timeout {60 * SLOWDOWN} sh -c "until {request} --fail --fail-early >/dev/null 2>&1; do sleep 1; done"')
-    before = containers(laptop)
+    before = tasks(laptop)
     assert all(before), "each node must have a task to lose"
     with ThreadPoolExecutor() as pool:
         traffic = pool.submit(laptop.run, f"until [ -e ~/end ]; do {request}; sleep 0.3; done >~/visits 2>&1")
@@ -99,14 +129,11 @@ def undisturbed(laptop):
     visits = (laptop.home / "visits").read_text().splitlines()
     print(f"{len(visits)} requests")
     assert set(visits) == {"hello"}
-    assert containers(laptop) == before
+    assert tasks(laptop) == before
 
 
 def assert_system_update_restarts_no_locking_manager(server):
     assert server.run("perl -e 'do q(/etc/needrestart/conf.d/stackd.conf); print values %{$nrconf{override_rc}}'") == "0"
-    daemon = server.run("systemctl show --property=MainPID stackd")
-    server.run("/var/lib/dpkg/info/stackd.postinst triggered")
-    assert server.run("systemctl show --property=MainPID stackd") == daemon
 
 
 @pytest.mark.parametrize("is_fenced", [False, True], ids=["ordinary", "fenced"])
@@ -121,8 +148,6 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
         assert versions(laptop) == {"2.0.0"}
 
         package = f"--package {laptop.copy(current_package())}"
-        if ON_GUESTS:  # the test of `launch` covers a build on a guest, which is slow
-            upgrade_all += f" {package}"
         with undisturbed(laptop):
             laptop.run(f"stackd node upgrade {laptop.servers[2].login} {package}")
             assert versions(laptop) == {"2.0.0", __version__}
@@ -132,9 +157,9 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
             assert versions(laptop) == {__version__}
             assert "stackd cluster update --encrypt-traffic" in " ".join(said.split())
             assert "Encryption" not in laptop.run("stackd cluster info")
-            if not ON_GUESTS:  # the laptop's commit differs from the package's, so node3 is upgraded again
-                assert (said.count("build the package"), said.count("unlock the manager")) == (1, 3)
-                assert laptop.run(upgrade_all).count("already has") == 3
+            # The laptop's commit differs from the package's, so node3 is upgraded again.
+            assert (said.count("compress the package"), said.count("unlock the manager")) == (1, 3)
+            assert laptop.run(upgrade_all).count("already has") == 3
             assert_system_update_restarts_no_locking_manager(first)
 
             old_package = laptop.copy(package_in(CACHE / f"package-{PREVIOUS_RELEASE}"))
@@ -157,3 +182,35 @@ def test_a_user_with_sudo_upgrades_two_nodes_that_lose_their_quorum_meanwhile(tm
         laptop.push({"shop.yaml": STACK.replace("hello", "again")})
         laptop.run("stackd sync --wait")
         assert laptop.run(f"curl -sSf {laptop.servers[0].address}:8080") == "again\n"
+
+
+def test_tasks_without_docker_outlast_an_upgrade_the_removal_of_the_systems_python_and_a_downgrade(tmp_path, repository):
+    with laptop_and_servers(tmp_path, repository, released_tree(), 2) as laptop:
+        worker = laptop.servers[1]
+        form_cluster(laptop, BUILT_IN_STACK, managers=1)
+        for name, package in (("new", current_package()), ("old", package_in(CACHE / f"package-{PREVIOUS_RELEASE}"))):
+            worker.run(f"mkdir /tmp/{name}")
+            subprocess.run(worker.command(f"cat >/tmp/{name}/{package.name}"), input=package.read_bytes(), check=True)
+        install = Page("operations/upgrade.md")["Upgrade a node"].command()
+
+        def assert_starts_tasks_and_commands(name, version):
+            def reports_version():
+                nodes = json.loads(laptop.run("stackd node ls -o json"))["items"]
+                return ("node2", version, "ready") in [(node["hostname"], node["version"], node["state"]) for node in nodes]
+
+            wait_until(reports_version, 60 * SLOWDOWN, f"the worker didn't report {version}")
+            (laptop.home / "terminal.yaml").write_text(TERMINAL_STACK.replace("NAME", name))
+            laptop.run("stackd apply -f ~/terminal.yaml --yes")
+            assert laptop.run(f"stackd exec {name}_shell echo works") == "works\n"
+
+        with undisturbed(laptop, web_processes):
+            worker.run("apt-get update; dpkg --unpack /tmp/new/*.deb")
+            assert_starts_tasks_and_commands("unpacked", "2.0.0")  # the old daemon, with the new files
+
+            worker.run("dpkg --configure stackd; apt-get purge -y 'python3*' 'libpython3*'; test ! -e /usr/bin/python3")
+            assert_starts_tasks_and_commands("upgraded", __version__)
+
+            worker.run(f"cd /tmp/old; yes | DEBIAN_FRONTEND=noninteractive {install}")
+            assert_starts_tasks_and_commands("downgraded", "2.0.0")
+
+        worker.run("apt-get purge -y stackd; test ! -e /usr/lib/stackd")

@@ -15,6 +15,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from tests.support.cache_lock import cache_lock
 from tests.support.hosts.debian_tree import DebianTree
@@ -25,7 +26,8 @@ from tests.support.images.rootfs import busybox_archive
 CACHE = Path(__file__).parents[3] / "build/debian"
 MEMORY_BYTES = 1 << 30
 
-_MIRRORS = {"deb.debian.org": 80, "pypi.org": 443, "files.pythonhosted.org": 443}
+_DEBIAN_MIRROR = {"deb.debian.org": 80}
+_PYPI_MIRRORS = {"pypi.org": 443, "files.pythonhosted.org": 443}
 _RELAY_PORT = 3128
 _TO_RELAYS = """
 table ip mirrors {{
@@ -101,15 +103,23 @@ def _copy(source: socket.socket, target: socket.socket) -> None:
 
 
 @contextlib.contextmanager
-def package_mirrors(host: Host, root: Path, subnet: str = "127.0.9", hook: str = "output") -> Iterator[None]:
-    """Let the apt and pip of the tree in `root` reach their mirrors from a test host, with this machine's CAs.
+def package_mirrors(
+    host: Host, root: Path, subnet: str = "127.0.9", hook: str = "output", *, is_laptop: bool = False
+) -> Iterator[None]:
+    """Let the tree in `root` reach Debian's mirror from a test host. A laptop also reaches PyPI and conda-forge.
 
     The relays listen in `subnet`. `hook` is where the host's packet filter sees the connections to them.
     """
+    mirrors = dict(_DEBIAN_MIRROR)
+    if is_laptop:
+        mirrors |= _PYPI_MIRRORS | {_conda_host(): 443}
+        for path in ("etc/pip.pem", "etc/ssl/certs/ca-certificates.crt"):
+            shutil.copy("/etc/ssl/certs/ca-certificates.crt", root / path)
+        (root / "etc/pip.conf").write_text("[global]\ncert = /etc/pip.pem\n")
     lines = ["127.0.0.1 localhost"]
     host.run("nft", _TO_RELAYS.format(hook=hook, subnet=subnet, port=_RELAY_PORT))
     with contextlib.ExitStack() as exits:
-        for number, mirror in enumerate(_MIRRORS.items(), 1):
+        for number, mirror in enumerate(mirrors.items(), 1):
             address = f"{subnet}.{number}"
             relay = exits.enter_context(host.call(lambda address=address, mirror=mirror: _Relay(address, mirror)))
             threading.Thread(target=relay.serve_forever, daemon=True).start()
@@ -117,9 +127,13 @@ def package_mirrors(host: Host, root: Path, subnet: str = "127.0.9", hook: str =
             lines.append(f"{address} {mirror[0]}")
         (root / "etc/hosts").write_text("\n".join(lines) + "\n")
         (root / "etc/resolv.conf").write_text("nameserver 127.0.0.1\n")
-        shutil.copy("/etc/ssl/certs/ca-certificates.crt", root / "etc/pip.pem")
-        (root / "etc/pip.conf").write_text("[global]\ncert = /etc/pip.pem\n")
         yield
+
+
+def _conda_host() -> str:
+    from rattler import Channel  # it is large, and few tests have a laptop
+
+    return urlsplit(Channel("conda-forge").base_url).hostname
 
 
 @dataclass(frozen=True)
@@ -143,9 +157,11 @@ class BootedDebian:
 
 
 @contextlib.contextmanager
-def booted_debian(tree: DebianTree, root: Path, host: Host, public_key: str) -> Iterator[BootedDebian]:
+def booted_debian(
+    tree: DebianTree, root: Path, host: Host, public_key: str, *, is_laptop: bool = False
+) -> Iterator[BootedDebian]:
     """Boot a copy of a tree with 1 GiB of memory, and let the key log in as root."""
-    with copy_of(tree, root), package_mirrors(host, root), _cgroups(host.namespace) as groups:
+    with copy_of(tree, root), package_mirrors(host, root, is_laptop=is_laptop), _cgroups(host.namespace) as groups:
         (root / "usr/sbin/policy-rc.d").unlink()
         (root / "etc/hostname").write_text(f"{root.name}\n")
         (root / "etc/machine-id").write_text(f"{os.urandom(16).hex()}\n")

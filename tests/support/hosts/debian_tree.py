@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 import shutil
 import subprocess
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -52,17 +53,17 @@ class DebianTree:
             self.run(f"apt-get update; apt-get satisfy -y --no-install-recommends {shlex.quote(wanted)}; apt-get clean")
             record.write_text(wanted)
 
-    def precompile(self, package: str) -> None:
-        """Put in place only the bytecode of a package file in the tree, which an emulated CPU would take minutes to compile."""
-        self.run(
-            f"""
-            rm -rf /usr/lib/stackd
-            dpkg-deb --fsys-tarfile {package} | tar -x -C / ./usr/lib/stackd/packages
-            python3 -m compileall -q /usr/lib/stackd/packages
-            find /usr/lib/stackd -type f ! -name '*.pyc' -delete
-            find /usr/lib/stackd -type d -empty -delete
-            """
-        )
+    def precompile(self, package: Path) -> None:
+        """Put in place only the bytecode of a package file, which an emulated CPU would take minutes to compile."""
+        home = self.root / "usr/lib/stackd"
+        shutil.rmtree(home, ignore_errors=True)
+        script = """
+            dpkg-deb --fsys-tarfile "$1" | tar -x -C "$2" ./usr/lib/stackd
+            "$3" -m compileall -q -s "$2" -p / "$4"
+            find "$4" ! -type d ! -name '*.pyc' -delete
+            find "$4" -type d -empty -delete
+        """
+        subprocess.run(["sh", "-ec", script, "sh", package, self.root, sys.executable, home], check=True)
 
     def run(self, script: str, **variables: str) -> str:
         """Run a shell script that must succeed, and return its output. Its mounts and processes end with it."""

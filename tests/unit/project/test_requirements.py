@@ -50,3 +50,8 @@ def test_requirements_files_have_hashes_and_no_registry_urls() -> None:
 def test_production_requirements_pin_the_same_versions_as_the_dev_requirements(file: str) -> None:
     tested = pinned("requirements-dev.txt")
     assert {name: tested.get(name) for name in pinned(file)} == pinned(file)
+
+
+def test_lock_for_servers_is_the_same_for_each_laptop_and_architecture() -> None:
+    assert " ; " not in (ROOT / "packaging/requirements.txt").read_text(), "pip would evaluate a marker for the laptop"
+    assert "platform_machine" not in (ROOT / "packaging/requirements-dev.txt").read_text(), "arm64 may need a lock of its own"

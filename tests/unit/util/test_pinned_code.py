@@ -62,3 +62,21 @@ def test_code_is_pinned_in_memory_with_a_warning_if_the_disk_refuses_it(tmp_path
     done = run(tmp_path, tmp_path / "missing", "replaced")
     assert done.stdout == "old shop/cart/total.py 1\n"
     assert "the copy stays in memory" in done.stderr
+
+
+def test_standard_library_of_the_packages_own_python_outlasts_its_files(tmp_path: Path) -> None:
+    """Emptying the search paths stands for a package with another version of Python."""
+    program = """if True:
+        import sys
+        from stackd.daemon import packages
+        from stackd.util.pinned_code import pin
+
+        assert packages.replaceable_packages() == packages.DAEMON_PACKAGES
+        packages.HOME, packages.DAEMON_PACKAGES = sys.base_prefix, ()
+        pin(packages.replaceable_packages(), sys.argv[1])
+        sys.path.clear()
+        sys.modules["encodings"].__path__.clear()
+        import csv, xml.dom.minidom, zoneinfo
+        assert "bücher".encode("idna") == b"xn--bcher-kva"
+    """
+    subprocess.run([sys.executable, "-c", program, tmp_path], check=True)

@@ -1,4 +1,4 @@
-"""`stackd completion`. The package's build runs it for other architectures, so it imports no compiled library."""
+"""`stackd completion`. The package for servers has copies of its scripts, from packaging/deb."""
 
 from __future__ import annotations
 

@@ -339,9 +339,12 @@ def _stop_daemon(invocation: Invocation, *, remove: bool) -> None:
 def version(invocation: Invocation, ask_daemon: bool) -> None:
     """Show the stackd version.
 
-    Also shows the commit that it was built from, if that is known. A commit that ends in -dirty had uncommitted changes.
+    Also shows the commit that it was built from, if that is known, and the versions of Python and OpenSSL that it runs on. A
+    commit that ends in -dirty had uncommitted changes.
     """
-    fields: dict[str, object] = {"version": __version__, "commit": build_commit()}
+    from stackd.util.runtime_versions import OPENSSL, PYTHON  # the other commands here needn't load OpenSSL
+
+    fields: dict[str, object] = {"version": __version__, "commit": build_commit(), "python": PYTHON, "openssl": OPENSSL}
     if ask_daemon:
         from stackd.api.control.service import VERSION
         from stackd.api.rpc.method import Empty
@@ -353,11 +356,21 @@ def version(invocation: Invocation, ask_daemon: bool) -> None:
             "commit": response.commit,
             "data_dir": response.data_dir,
             "pid": response.pid,
+            "python": response.python,
+            "openssl": response.openssl,
         }
     if invocation.as_json:
         click.echo(document("Version", fields))
         return
-    click.echo(f"stackd {__version__}" + (f" (commit {build_commit()})" if build_commit() else ""))
+    commit = f" (commit {build_commit()})" if build_commit() else ""
+    click.echo(f"stackd {__version__}{commit}{_runs_on(PYTHON, OPENSSL)}")
     if ask_daemon:
         commit = f"commit {response.commit}, " if response.commit else ""
-        click.echo(f"daemon {response.version} ({commit}pid {response.pid}, data in {response.data_dir})")
+        runs_on = _runs_on(response.python, response.openssl)
+        click.echo(f"daemon {response.version} ({commit}pid {response.pid}, data in {response.data_dir}){runs_on}")
+
+
+def _runs_on(python: str, openssl: str) -> str:
+    if not python:  # a daemon of 2.0 doesn't say
+        return ""
+    return f" on Python {python} with OpenSSL {openssl}"

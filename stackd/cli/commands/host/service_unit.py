@@ -15,7 +15,6 @@ from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.cli.commands.host.daemon import daemon
 from stackd.cli.commands.host.systemd import ServiceManager
 from stackd.cli.commands.host.unit_file import (
-    PACKAGED_ENVIRONMENT,
     SHUTDOWN_UNIT,
     UNIT,
     options_in,
@@ -28,6 +27,7 @@ from stackd.cli.core.groups import LazyGroup
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example
 from stackd.cli.wait.poll import poll_until
+from stackd.packager.target import HOME
 from stackd.util.files import write_atomic
 
 START_SECONDS = 30.0
@@ -161,7 +161,7 @@ def _uses_packaged_units(manager: ServiceManager) -> bool:
     """Return True if stackd runs from the Debian package and is managing this host's system-wide service, whose units the
     package provides.
     """
-    return sys.prefix == PACKAGED_ENVIRONMENT and not manager.scope
+    return sys.prefix == HOME and not manager.scope
 
 
 def _data_dir(environment: str, manager: ServiceManager) -> Path | None:

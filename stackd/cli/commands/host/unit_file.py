@@ -18,7 +18,6 @@ PROGRAM_ON_PATH = ("/usr/bin/env", "stackd")
 
 PACKAGED_PROGRAM = "/usr/bin/stackd"
 PACKAGED_UNIT = Path("/usr/lib/systemd/system", UNIT)
-PACKAGED_ENVIRONMENT = "/usr/lib/stackd"
 """Paths of the Debian package's command, daemon unit and Python environment."""
 
 _UNIT_TEMPLATE = """\

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import platform
+import ssl
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -108,6 +110,9 @@ def test_broken_stdout_pipe_exits_with_0(stackd: CliRunner, monkeypatch: pytest.
 
 def test_version_does_not_connect_to_the_daemon(stackd: CliRunner) -> None:
     assert stackd("version").out.split()[:2] == ["stackd", __version__]
+    assert stackd("version").out.endswith(
+        f" on Python {platform.python_version()} with OpenSSL {ssl.OPENSSL_VERSION.split()[1]}\n"
+    )
     assert stackd.control.hosts == []
 
 

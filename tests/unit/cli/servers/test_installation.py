@@ -1,37 +1,45 @@
-"""Fetching a built package from a server whose login prints text of its own."""
+"""What the installer sends to a server."""
 
-import subprocess
+import hashlib
 from types import SimpleNamespace
 
 import pytest
 
 from stackd.base.errors import StackdError
 from stackd.cli.commands.launch.target import LAUNCH
-from stackd.cli.servers import installation
+from stackd.cli.servers import payload
 from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.payload import Payload
 
-SOURCE = Payload("source", "2.0.0", b"source", "c0ffee")
-PACKAGE = b"!<arch>\ndebian-binary" + bytes(range(256)) * 1000
-
 
 @pytest.fixture
-def built(tmp_path, monkeypatch):
-    def run(*command):
-        return f"Welcome {server.damage(subprocess.check_output(command, text=True))}\nGoodbye\n"
+def server():
+    def follow(*command, stdin, on_line):
+        server.runs.append((command[4:], stdin))
+        return 0, []
 
-    server = SimpleNamespace(destination="root@east", purpose=LAUNCH, run=run, damage=str)
-    monkeypatch.setattr(installation, "_WORK", str(tmp_path))
-    (tmp_path / f"{SOURCE.digest}.deb").write_bytes(PACKAGE)
-    return Installation(server, SOURCE)
-
-
-def test_the_built_package_arrives_whole_with_its_version_and_commit(built):
-    assert built.fetch_package() == Payload("package", "2.0.0", PACKAGE, "c0ffee")
+    server = SimpleNamespace(destination="root@east", purpose=LAUNCH, as_root=(), runs=[], ssh=SimpleNamespace(follow=follow))
+    return server
 
 
-@pytest.mark.parametrize("length", [0, 1000, 1001])
-def test_a_truncated_package_is_refused(built, length):
-    built.server.damage = lambda text: text[:length]
-    with pytest.raises(StackdError, match="damaged"):
-        built.fetch_package()
+@pytest.mark.parametrize(("given", "package"), [(None, b"assembled for arm64"), (b"the user's file", b"the user's file")])
+def test_the_package_is_sent_once_and_installed_by_its_digest(server, monkeypatch, given, package):
+    monkeypatch.setattr(payload, "_assemble", lambda architecture: f"assembled for {architecture}".encode())
+    installation = Installation(server, Payload("2.1.0", "arm64", given=given))
+    installation.prepare()
+    installation.install()
+    digest = hashlib.sha256(package).hexdigest()
+    assert [(arguments[:2], stdin.endswith(package)) for arguments, stdin in server.runs] == [
+        (("prepare", digest), True),
+        (("install", digest), False),
+    ]
+
+
+def test_a_failed_assembly_runs_nothing_on_the_server(server, monkeypatch):
+    def fail(_):
+        raise StackdError("server.assemble", "offline")
+
+    monkeypatch.setattr(payload, "_assemble", fail)
+    with pytest.raises(StackdError, match="offline"):
+        Installation(server, Payload("2.1.0", "amd64")).prepare()
+    assert server.runs == []

@@ -1,8 +1,6 @@
 """What the installer decides about a server. tests/integration/install/test_new_servers.py runs it on real systems."""
 
-import io
 import subprocess
-import tarfile
 from types import SimpleNamespace
 
 import click
@@ -16,10 +14,8 @@ from stackd.cli.commands.launch.target import LAUNCH
 from stackd.cli.servers import preparation
 from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.options import InstallOptions
-from stackd.cli.servers.payload import source_archive
 from stackd.cli.servers.server import STOPPED
 from stackd.cli.servers.system import System, survey
-from stackd.util.build_commit import build_commit
 
 BARE = System(distribution="debian", release="13", architecture="amd64", has_systemd=True)
 AGREED = InstallOptions(is_agreed=True)
@@ -196,14 +192,6 @@ def test_survey_runs_in_a_plain_shell_after_a_greeting(server):
     system = survey(server)
     assert system.distribution
     assert system.architecture
-
-
-def test_source_archive_has_the_commit_and_what_the_build_reads():
-    with tarfile.open(fileobj=io.BytesIO(source_archive())) as archive:
-        names = set(archive.getnames())
-        assert archive.extractfile("stackd/commit.txt").read().decode().strip() == build_commit()
-    assert {"packaging/deb/build.py", "packaging/requirements-build.txt", "setup.py", "stackd/cli/main.py"} <= names
-    assert not [name for name in names if name.endswith(".pyc") or name.startswith("tests")]
 
 
 @pytest.mark.parametrize(

@@ -59,7 +59,6 @@ class _Host:
 
     server: Server
     node: NodeView
-    architecture: str
     payload: Payload
     tools: tuple[str, ...]
     is_outdated: bool
@@ -88,9 +87,9 @@ def upgrade(
 ) -> None:
     """Upgrade nodes to this computer's version through ssh.
 
-    A manager builds the package for all servers of its architecture, and backs up the cluster. The command then restarts one
-    daemon at a time, with the leader last, and unlocks it if autolock is on. Tasks keep running. It stops if a node or a
-    service doesn't come back. A node that has this version from another commit is upgraded too.
+    This computer assembles the package and sends it to all servers, and a manager backs up the cluster. The command then
+    restarts one daemon at a time, with the leader last, and unlocks it if autolock is on. Tasks keep running. It stops if a
+    node or a service doesn't come back. A node that has this version from another commit is upgraded too.
 
     If nobody has turned the encryption between nodes on or off, it ends by offering that. --yes doesn't accept the offer.
 
@@ -142,33 +141,15 @@ class _Upgrade:
     timeout: Duration
 
     def run(self) -> None:
-        installations = self._prepare()
+        installations = [Installation(host.server, host.payload, tools=host.tools) for host in self.hosts]
+        for installation in installations:
+            installation.prepare()
         backup = self._back_up()
-        for host in self.hosts:
-            self._await_health()  # the builds took minutes
-            self._restart(host, installations[host.node.id])
+        for host, installation in zip(self.hosts, installations, strict=True):
+            self._await_health()  # sending the package may have taken minutes
+            self._restart(host, installation)
             self._await_health(host)
             _report(host, "now has", backup=backup)
-
-    def _prepare(self) -> dict[str, Installation]:
-        """Get the package onto every server, and return the installations by node.
-
-        Only a manager's build is passed on. A worker isn't trusted with the other nodes, whose root its package would be.
-        """
-        built: dict[str, Payload] = {}
-        installations = {}
-        waiting = sorted(self.hosts, key=lambda host: host.node.role != Role.MANAGER)
-        while waiting:
-            host = waiting.pop(0)
-            payload = built.get(host.architecture, host.payload)
-            installation = Installation(host.server, payload, tools=host.tools)
-            installation.prepare()
-            installations[host.node.id] = installation
-            is_wanted = any(other.architecture == host.architecture for other in waiting)
-            if payload.kind == "source" and host.node.role == Role.MANAGER and is_wanted:
-                click.echo(f"==> {host.server.destination}: fetch the package for the other servers", err=True)
-                built[host.architecture] = installation.fetch_package()
-        return installations
 
     def _back_up(self) -> str:
         """Back up the cluster on a manager, and return where. Workers alone don't change what the managers store."""
@@ -238,7 +219,7 @@ def _find_in_cluster(examined: _Examined, health: Health, package: Path | None, 
     is_outdated = needs_upgrade(server.destination, node, system, payload.version)
     if not is_outdated and payload.commit:
         is_outdated = is_other_build(payload.commit, server.commits())
-    return _Host(server, node, system.architecture, payload, system.lacking(*tools), is_outdated)
+    return _Host(server, node, payload, system.lacking(*tools), is_outdated)
 
 
 def _health(daemon: Daemon) -> Health:

@@ -16,6 +16,7 @@ from stackd.engine.state.values import Role
 
 _PIP_STEPS = (
     "install the package over it once with `apt install ./stackd_*.deb` (see `make deb`), or in a clone there, run "
+    "`python3.14 -V && rm /opt/stackd/bin/python* && python3.14 -m venv /opt/stackd`, "
     "`/opt/stackd/bin/pip install --require-hashes -r packaging/requirements.txt`, "
     "`/opt/stackd/bin/pip install --no-deps --force-reinstall .`, `stackd service-unit install` and `systemctl restart stackd`"
 )

@@ -61,8 +61,8 @@ class Cluster:
         return server
 
     def prepare(self, installation):
-        verb = "build" if installation.payload.kind == "source" else f"send {installation.payload.data.decode()}'s to"
-        self.done.append(" ".join((verb, installation.server.destination, *installation.tools)))
+        server, payload = installation.server, installation.payload
+        self.done.append(" ".join(("send", payload.architecture, "to", server.destination, *installation.tools)))
 
     def set_encryption(self, setting):
         encryption = EncryptionView(setting=setting, stage="on" if setting else "off", is_settled=True)
@@ -87,35 +87,26 @@ def cluster(stackd, monkeypatch):
     stackd.control.service_list = (a_service(),)
     monkeypatch.setattr(command, "Server", cluster.server)
     monkeypatch.setattr(command, "survey", lambda server: cluster.systems[server.destination])
-    monkeypatch.setattr("stackd.cli.servers.payload.source_archive", lambda: b"")
     monkeypatch.setattr("stackd.cli.wait.poll.POLL_INTERVAL_SECONDS", 0)
     monkeypatch.setattr("stackd.cli.servers.payload.build_commit", lambda: COMMIT)
     monkeypatch.setattr(Installation, "prepare", lambda self: cluster.prepare(self))  # noqa: PLW0108
-    monkeypatch.setattr(Installation, "fetch_package", lambda self: Payload("package", "", self.server.destination.encode()))
     monkeypatch.setattr(Installation, "install", lambda self: cluster.install(self.server.destination))
     return cluster
 
 
-def test_all_is_built_and_backed_up_first_and_the_leader_is_last(stackd, cluster):
+def test_all_is_sent_and_backed_up_first_and_the_leader_is_last(stackd, cluster):
     assert stackd(*UPGRADE, "--dry-run").code == 0
     assert cluster.done == []
     assert stackd(*UPGRADE).code == 0
     assert stackd(*UPGRADE).out.count("already has") == 3
-    builds = ["build west", "send west's to north", "send west's to east"]
-    assert cluster.done == [*builds, "back up west", "install west", "install north", "install east"]
+    sent = ["send amd64 to west", "send amd64 to north", "send amd64 to east"]
+    assert cluster.done == [*sent, "back up west", "install west", "install north", "install east"]
 
 
-def test_only_a_managers_package_is_passed_on_and_only_within_its_architecture(stackd, cluster):
-    for name in ("west", "north"):
-        cluster.change(name, role="worker", manager_status="")
-    assert stackd("node", "upgrade", "west", "north").code == 0
-    assert cluster.done[:2] == ["build west", "build north"]
-
-    cluster.done.clear()
-    cluster.commits = dict.fromkeys(cluster.commits, "older")
+def test_each_server_gets_the_package_of_its_architecture(stackd, cluster):
     cluster.systems["north"] = replace(cluster.systems["north"], architecture="arm64")
     assert stackd(*UPGRADE).code == 0
-    assert cluster.done[:3] == ["build east", "send east's to west", "build north"]
+    assert cluster.done[:3] == ["send amd64 to west", "send arm64 to north", "send amd64 to east"]
 
 
 @pytest.mark.parametrize(("commit", "upgrades"), [(COMMIT, False), ("", False), ("beef", True), (f"{COMMIT}-dirty", True)])
@@ -145,7 +136,7 @@ def test_encryption_is_offered_where_nobody_has_chosen(stackd, cluster, monkeypa
     assert done.code == 0, done.err
     assert stackd.control.info.cluster.encryption.setting is result
     assert ("--no-encrypt-traffic" in done.err) is (result is None)
-    assert cluster.done[0] == ("build west wireguard-tools" if setting is None else "build west")
+    assert cluster.done[0] == ("send amd64 to west wireguard-tools" if setting is None else "send amd64 to west")
 
 
 def test_encryption_is_not_offered_while_a_node_has_the_old_version(stackd, cluster):
@@ -153,12 +144,12 @@ def test_encryption_is_not_offered_while_a_node_has_the_old_version(stackd, clus
     assert "encrypt" not in stackd("node", "upgrade", "west").err
 
 
-def test_failed_build_restarts_nothing(stackd, cluster, monkeypatch):
-    def build(installation):
+def test_failed_preparation_restarts_nothing(stackd, cluster, monkeypatch):
+    def prepare(installation):
         if installation.server.destination == "east":
-            raise StackdError("server.install", "no PyPI")
+            raise StackdError("server.install", "the disk is full")
 
-    monkeypatch.setattr(Installation, "prepare", build)
+    monkeypatch.setattr(Installation, "prepare", prepare)
     assert stackd(*UPGRADE).code == 1
     assert cluster.done == []
 
@@ -246,7 +237,7 @@ def test_manager_that_is_shut_out_for_its_age_gets_the_previous_release_first_an
     cluster.change("north", version="1.6.0", state="disconnected", unhealthy=True, manager_status="unreachable")
     cluster.systems["north"] = replace(cluster.systems["north"], package_version="1.6.0")
     assert "first upgrade them to 2.0" in " ".join(stackd(*UPGRADE).err.split())
-    monkeypatch.setattr(command, "payload_for", lambda *_: Payload("package", "2.0.1", b""))
+    monkeypatch.setattr(command, "payload_for", lambda *_: Payload("2.0.1", "amd64", given=b""))
     cluster.after_restart = lambda name: cluster.change(
         name, version="2.0.1", state="ready", unhealthy=False, manager_status="reachable"
     )
