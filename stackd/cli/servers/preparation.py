@@ -11,7 +11,7 @@ from stackd.cli.core.width import wrap
 from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.options import InstallOptions
 from stackd.cli.servers.payload import payload_for
-from stackd.cli.servers.server import INSTALL_WITH_PIP, STOPPED, Server
+from stackd.cli.servers.server import INSTALL_BY_HAND, STOPPED, Server
 from stackd.cli.servers.system import WIREGUARD, System, survey
 
 _DEPENDENCIES = "the programs that it uses, where they are missing: git, gpg, HAProxy, nftables, restic and an ssh client"
@@ -73,7 +73,7 @@ def plan_installation(server: Server, options: InstallOptions, *, wants_docker: 
     if cause := system.why_unsupported():
         if system.has_stackd:  # each command's own check of Docker has the instructions
             return None
-        raise Refused(server.purpose.code, f"cannot install stackd on {server.destination}: {cause}", hint=INSTALL_WITH_PIP)
+        raise Refused(server.purpose.code, f"cannot install stackd on {server.destination}: {cause}", hint=INSTALL_BY_HAND)
     server.check_root()
     tools = system.lacking(*WIREGUARD, "apparmor")
     if lacks_docker:

@@ -26,7 +26,7 @@ from stackd.util.ssh import has_jump_host
 
 STOPPED = "stopped"
 MANAGER = "manager"
-INSTALL_WITH_PIP = "install stackd there with pip, and link its command into /usr/bin"
+INSTALL_BY_HAND = "install stackd there from the tar archive of `make dist`, or with pip and a link in /usr/bin"
 
 _CLUSTER_INFO = ("stackd", "cluster", "info", "-o", "json")
 _START_SECONDS = 60
@@ -167,7 +167,7 @@ class Server:
         if not self._try(program, "--help").returncode:
             return
         self.check_root()
-        hint = INSTALL_WITH_PIP
+        hint = INSTALL_BY_HAND
         if program == "docker":
             hint = "install Docker there, from the package docker.io or docker-ce"
         raise StackdError(self.purpose.code, f"cannot run {program} on {self.destination}: {failure}", hint=hint)

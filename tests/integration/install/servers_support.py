@@ -142,10 +142,9 @@ def laptop_and_servers(folder, repository, tree, count):
 def _install_python(root):
     """Give the laptop a Python 3.14, which Debian lacks. With that of the package, this shows that a node can assemble too."""
     script = """
-        mkdir opt/python
-        dpkg-deb --fsys-tarfile "$0" | tar -x -C opt/python --strip-components=4 ./usr/lib/stackd/bin ./usr/lib/stackd/lib
-        opt/python/bin/python3 -m compileall -q -s . -p / ./opt/python/lib
-        ln -s /opt/python/bin/$(readlink opt/python/bin/python3) usr/local/bin/
+        dpkg-deb --fsys-tarfile "$0" | tar -x ./usr/lib/stackd/bin ./usr/lib/stackd/lib
+        usr/lib/stackd/bin/python3 -m compileall -q -s . -p / ./usr/lib/stackd/lib
+        ln -s /usr/lib/stackd/bin/$(readlink usr/lib/stackd/bin/python3) usr/local/bin/
     """
     subprocess.run(["sh", "-ec", script, current_package()], cwd=root, check=True)
 

@@ -18,7 +18,7 @@ PROGRAM_ON_PATH = ("/usr/bin/env", "stackd")
 
 PACKAGED_PROGRAM = "/usr/bin/stackd"
 PACKAGED_UNIT = Path("/usr/lib/systemd/system", UNIT)
-"""Paths of the Debian package's command, daemon unit and Python environment."""
+"""Paths of the Debian package's command and daemon unit."""
 
 _UNIT_TEMPLATE = """\
 # systemd unit for a stackd node. The Debian package has it, and `stackd service-unit install` writes it for other
