@@ -142,7 +142,7 @@ def laptop_and_servers(folder, repository, tree, count):
 def _install_python(root):
     """Give the laptop a Python 3.14, which Debian lacks. With that of the package, this shows that a node can assemble too."""
     script = """
-        dpkg-deb --fsys-tarfile "$0" | tar -x ./usr/lib/stackd/bin ./usr/lib/stackd/lib
+        dpkg-deb --fsys-tarfile "$0" | tar -x --exclude=./usr/lib/stackd/packages ./usr/lib/stackd
         usr/lib/stackd/bin/python3 -m compileall -q -s . -p / ./usr/lib/stackd/lib
         ln -s /usr/lib/stackd/bin/$(readlink usr/lib/stackd/bin/python3) usr/local/bin/
     """
