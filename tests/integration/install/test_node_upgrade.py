@@ -67,14 +67,15 @@ services:
 
 
 def released_tree():
-    """Return a server's tree with Docker and the release's package."""
+    """Return a server's tree with Docker, WireGuard and the release's package."""
     folder = CACHE / f"package-{PREVIOUS_RELEASE}"
     if not list(folder.glob("*.deb")):
         subprocess.run(
             [sys.executable, Release(PREVIOUS_RELEASE).source / "packaging/deb/build.py", "--out", folder], check=True
         )
     package = package_in(folder)
-    tree = server_tree("trixie", PREVIOUS_RELEASE, "docker.io", "docker-cli", "sudo", *package_relations(package, "Depends"))
+    programs = ("docker.io", "docker-cli", "sudo", "wireguard-tools", "wireguard-go")
+    tree = server_tree("trixie", PREVIOUS_RELEASE, *programs, *package_relations(package, "Depends"))
     if not (tree.root / "usr/bin/stackd").exists():
         shutil.copy(package, tree.root / "tmp")
         tree.run(f"dpkg --install /tmp/{package.name}; rm /tmp/{package.name}")
@@ -155,8 +156,7 @@ def test_three_nodes_are_upgraded_under_traffic_without_a_failed_request_or_a_re
             said = laptop.run(upgrade_all)
 
             assert versions(laptop) == {__version__}
-            assert "stackd cluster update --encrypt-traffic" in " ".join(said.split())
-            assert "Encryption" not in laptop.run("stackd cluster info")
+            assert "Encryption: on" in " ".join(laptop.run("stackd cluster info").split())
             # The laptop's commit differs from the package's, so node3 is upgraded again.
             assert (said.count("compress the package"), said.count("unlock the manager")) == (1, 3)
             assert laptop.run(upgrade_all).count("already has") == 3
@@ -178,7 +178,6 @@ def test_a_user_with_sudo_upgrades_two_nodes_that_lose_their_quorum_meanwhile(tm
         assert "nothing is deployed or moved while one restarts" in said
         assert said.count("unlock the manager") == managers
         assert versions(laptop) == {__version__}
-        laptop.run("stackd cluster update --encrypt-traffic")  # the upgrade has brought WireGuard
         laptop.push({"shop.yaml": STACK.replace("hello", "again")})
         laptop.run("stackd sync --wait")
         assert laptop.run(f"curl -sSf {laptop.servers[0].address}:8080") == "again\n"
