@@ -9,6 +9,7 @@ NODE_FEATURES = ("specs-level-13",)
 """The flags that every node reports. A 2.0 leader would take a node without them for an older one."""
 
 CODE: tuple[str, ...] = (
+    "stackd.agent.executor.monitor.previous_release",
     "stackd.agent.layers.unnamed_predecessors",
     "stackd.engine.slots.volumes.container_records:_keeps_findings",
     "stackd.engine.state.sources.previous_release",

@@ -27,6 +27,7 @@ if __name__ == "__main__":
 
 from stackd.agent.executor.monitor import kernel
 from stackd.agent.executor.monitor.launch import ExecFailed, Launcher
+from stackd.agent.executor.monitor.previous_release import with_new_fields
 from stackd.agent.executor.monitor.rootfs import users
 from stackd.util.import_guard import forbid_imports
 from stackd.util.syscalls import pidfd_open
@@ -54,7 +55,7 @@ def main(pid: int, control: socket.socket, streams: Streams | None) -> None:
     """Run the command and wait for it to exit. For a detached command, fork and return at once."""
     if not (encoded := sys.stdin.buffer.read()):
         return  # the daemon disconnected before sending a plan
-    fields = marshal.loads(encoded)
+    fields = with_new_fields(marshal.loads(encoded))
     plan: MonitorPlan = SimpleNamespace(**{**fields, "rights": SimpleNamespace(**fields["rights"])})  # type: ignore[assignment]
     if plan.detached and os.fork():
         return

@@ -33,6 +33,7 @@ from stackd.agent.executor.monitor.init import TaskInit, setup_error_report
 from stackd.agent.executor.monitor.log_file import LogFile, NullLog
 from stackd.agent.executor.monitor.pacing import OutputPacer
 from stackd.agent.executor.monitor.ports import PortReservations
+from stackd.agent.executor.monitor.previous_release import with_new_fields
 from stackd.util.syscalls import pidfd_open
 
 TYPE_CHECKING = False
@@ -82,7 +83,8 @@ def receive_plan(daemon: socket.socket) -> MonitorPlan | None:
             return None
         pieces.append(data)
         left -= len(data)
-    plan: MonitorPlan = _with_attributes(marshal.loads(b"".join(pieces)))  # type: ignore[assignment]  # has Plan's fields
+    fields = with_new_fields(marshal.loads(b"".join(pieces)))
+    plan: MonitorPlan = _with_attributes(fields)  # type: ignore[assignment]  # has Plan's fields
     return plan
 
 

@@ -50,6 +50,7 @@ def build(plan: MonitorPlan) -> None:
     kernel.mount(None, "/", None, kernel.MS_REC | kernel.MS_PRIVATE)
     for name in ("root", "stage", "work"):
         os.mkdir(name)
+    os.makedirs(plan.container or "upper", exist_ok=True)  # a daemon of 2.0 leaves this to the monitor
     tmp = os.path.join(plan.container, "tmp")
     os.makedirs(tmp, exist_ok=True)
     os.chmod(tmp, 0o1777)  # noqa: S103 - it becomes the task's /tmp
