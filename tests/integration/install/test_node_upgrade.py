@@ -43,18 +43,17 @@ FENCED_SERVICE = """
 """
 BUILT_IN_STACK = """
 name: shop
-x-stackd: {executor: process}
 services:
   web:
     image: site:1
     command: [sh, -c, "echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"]
     ports: ["8080:8000"]
     x-stackd: {route: [{host: shop.test, port: 8000, tls: "off"}]}
+    healthcheck: {test: [CMD, "true"], interval: 1s, timeout: 30s, retries: 2}
     deploy: {mode: global, update_config: {monitor: 1s}}
 """
 TERMINAL_STACK = """
 name: NAME
-x-stackd: {executor: process}
 services:
   shell:
     image: site:1
@@ -82,11 +81,14 @@ def released_tree():
     return tree
 
 
-def form_cluster(laptop, stack, managers):
+def form_cluster(laptop, stack, managers, *, on_docker=True):
     """Form a cluster whose nodes all serve the route and run tasks. The servers keep their version."""
     first, *others = laptop.servers
     with ThreadPoolExecutor() as pool:
         list(pool.map(lambda server: server.import_busybox("site:1"), laptop.servers))
+    if not on_docker:
+        for server in laptop.servers:
+            server.run("echo 'STACKD_OPTIONS=\"--executor process\"' >/etc/default/stackd")
     laptop.push({"README": "no stack yet"})
     laptop.run(f"stackd cluster init --server {first.login} --git {laptop.url} {laptop.git_options}")
     laptop.run("stackd node update --entry on node1")
@@ -94,7 +96,7 @@ def form_cluster(laptop, stack, managers):
         role = "--manager" if number <= managers else ""
         laptop.run(f"stackd node add {server.login} {role} --entry --no-port-check")
     laptop.run("stackd cluster update --autolock >/dev/null 2>&1")
-    if "executor: process" in stack:
+    if not on_docker:
         first.run("docker save --output /tmp/site.tar site:1; stackd image push --file /tmp/site.tar")
     laptop.push({"shop.yaml": stack})
     laptop.run("stackd sync --wait || stackd sync --wait")  # an election, which is likely on guests, ends a sync
@@ -186,7 +188,7 @@ def test_a_user_with_sudo_upgrades_two_nodes_that_lose_their_quorum_meanwhile(tm
 def test_tasks_without_docker_outlast_an_upgrade_the_removal_of_the_systems_python_and_a_downgrade(tmp_path, repository):
     with laptop_and_servers(tmp_path, repository, released_tree(), 2) as laptop:
         worker = laptop.servers[1]
-        form_cluster(laptop, BUILT_IN_STACK, managers=1)
+        form_cluster(laptop, BUILT_IN_STACK, managers=1, on_docker=False)
         for name, package in (("new", current_package()), ("old", package_in(CACHE / f"package-{PREVIOUS_RELEASE}"))):
             worker.run(f"mkdir /tmp/{name}")
             subprocess.run(worker.command(f"cat >/tmp/{name}/{package.name}"), input=package.read_bytes(), check=True)
@@ -203,6 +205,7 @@ def test_tasks_without_docker_outlast_an_upgrade_the_removal_of_the_systems_pyth
             assert laptop.run(f"stackd exec {name}_shell echo works") == "works\n"
 
         with undisturbed(laptop, web_processes):
+            assert containers(laptop) == ["", ""]
             worker.run("apt-get update; dpkg --unpack /tmp/new/*.deb")
             assert_starts_tasks_and_commands("unpacked", "2.0.0")  # the old daemon, with the new files
 

@@ -28,18 +28,27 @@ LOADED_BY = {"ruamel-yaml-clib": "ruamel-yaml"}
 PART_OF = {"requests": "docker", "urllib3": "docker"}
 """Packages whose exceptions are a part of a dependency's interface."""
 
+IN_TOOLS = Path("packager/conda_child.py")
+"""The module that runs in the environment of packaging/requirements-build.txt, and not in stackd's."""
 
-def imported_packages():
-    """Return the top-level names of the third-party packages that any module of stackd imports."""
+
+def imported_distributions(sources):
+    """Return the third-party distributions that these modules import."""
     names = set()
-    for module in modules().values():
+    for module in sources:
         names |= {alias.name for node in module.find(ast.Import) for alias in node.names}
         names |= {node.module for node in module.find(ast.ImportFrom)}
-    return {name.partition(".")[0] for name in names} - sys.stdlib_module_names - {"stackd"}
+    packages = {name.partition(".")[0] for name in names} - sys.stdlib_module_names - {"stackd"}
+    providers = packages_distributions()
+    return {canonicalize_name(name) for package in packages for name in providers.get(package, [package])}
 
 
 def test_the_product_imports_every_declared_dependency_and_no_other_package():
-    providers = packages_distributions()
-    imported = {canonicalize_name(name) for package in imported_packages() for name in providers.get(package, [package])}
+    imported = imported_distributions(module for name, module in modules().items() if name != IN_TOOLS)
     assert {LOADED_BY.get(name, name) for name in DECLARED} - imported == set()
     assert {PART_OF.get(name, name) for name in imported} - DECLARED == set()
+
+
+def test_the_packagers_child_imports_only_a_locked_tool():
+    (tool,) = imported_distributions([modules()[IN_TOOLS]])
+    assert f"\n{tool}==" in (ROOT / "packaging/requirements-build.txt").read_text()
