@@ -58,7 +58,11 @@ class BareDebian:
     def run(self, script: str, *, user: int = USER, seconds: float = 300) -> subprocess.CompletedProcess[str]:
         """Run a shell script in the chroot's checkout."""
         home = HOME if user else "/root"
-        variables = [f"HOME={home}", f"PATH={'/usr/sbin:/sbin:' if not user else ''}/usr/bin:/bin", "LANG=C.UTF-8"]
+        variables = [
+            f"HOME={home}",
+            f"PATH={'/usr/sbin:/sbin:' if not user else ''}/usr/local/bin:/usr/bin:/bin",
+            "LANG=C.UTF-8",
+        ]
         variables += ["PIP_NO_INDEX=1", f"PIP_FIND_LINKS={PACKAGES}"]
         command = ["env", "-i", *variables, "bash", "-c", f"cd {PROJECT} && {{ {script}\n}}"]
         namespaces = ("--mount", "--pid", "--fork", "--kill-child", "--net", "--uts", "--ipc")
