@@ -1,5 +1,6 @@
 """Tests the decisions of `stackd node add`. tests/integration/launch/test_node_add.py has real servers and firewalls."""
 
+import hashlib
 import json
 from subprocess import CompletedProcess
 
@@ -65,8 +66,8 @@ class Host:
         return CompletedProcess(command, 0, json.dumps(printed, indent=2), "")
 
     def follow(self, *command, **_):
-        action, kind, _, docker = command[-4:]
-        self.installed = (action, kind, docker)
+        action, digest, _, docker = command[-4:]
+        self.installed = (action, digest, docker)
         return 0, []
 
     def become(self, node):
@@ -84,6 +85,7 @@ class Host:
 
 @pytest.fixture
 def host(stackd, monkeypatch):
+    monkeypatch.setattr("stackd.cli.servers.payload._assemble", lambda _: b"package")
     host = Host(stackd.control)
     stackd.control.node_list = (EAST,)
     stackd.control.handlers[JOIN_TOKEN] = lambda _: JoinTokenResponse(token=TOKEN, addresses=())
@@ -141,7 +143,7 @@ def test_bare_server_gets_docker_only_if_all_nodes_have_it(stackd, host, executo
     assert "--install" in stackd(*ADD).err
     assert host.installed is None
     stackd(*ADD, "--install")
-    assert host.installed == ("install", "source", docker)
+    assert host.installed == ("install", hashlib.sha256(b"package").hexdigest(), docker)
 
 
 @pytest.mark.parametrize(("version", "said"), [("2.0.0", "stackd node upgrade"), ("99.0.0", "on this computer")])
