@@ -64,6 +64,9 @@ class RouteBackend(Record):
     """The ID of the task's node."""
     also_relieves: TaskId | None = None
     """A second predecessor, if the replica was moving to another node."""
+    name: str = ""
+    release: int = 0
+    """The number of the stack's release that brought the task's version, or 0. Like `name`, it labels kept requests."""
 
 
 class AuthService(Record):
@@ -107,6 +110,7 @@ class IngressRoute(Record):
     """A user has stopped the service. Without `servers`, visitors read that the site is under maintenance."""
     is_https_only: bool = False
     """Plain HTTP is refused while the host has no certificate."""
+    stack: str = ""
 
     @property
     def name(self) -> str:

@@ -47,7 +47,13 @@ def fixed_response(resolved: ResolvedRoute, status: int) -> IngressRoute:
     """Return an HTTP route without backends, for which the ingress proxy always answers with the code `status`."""
     route, match = resolved.router.route, resolved.router.match
     return IngressRoute(
-        host=route.host, path=route.path, service=resolved.service.name, secure=route.tls != TLS_OFF, match=match, status=status
+        host=route.host,
+        path=route.path,
+        service=resolved.service.name,
+        secure=route.tls != TLS_OFF,
+        match=match,
+        status=status,
+        stack=resolved.service.stack,
     )
 
 

@@ -12,6 +12,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.routes.traffic import is_failing, relieved_moving_task, relieved_task
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import RouteBackend
+from stackd.manager.views.services.tasks import task_name
 
 
 class ServingTask(NamedTuple):
@@ -26,6 +27,7 @@ class ServingTask(NamedTuple):
 
 def serving_task(view: View, task: Task, address: str) -> ServingTask:
     """Describe a task that proxies reach at `address`."""
+    service = view.services.get(task.service_id)
     backend = RouteBackend(
         task=task.id,
         address=address,
@@ -35,8 +37,15 @@ def serving_task(view: View, task: Task, address: str) -> ServingTask:
         is_failing=is_failing(view, task),
         has_passed_check=_has_passed_check(view, task),
         node=task.node_id,
+        name=task_name(view, service.name, task) if service is not None else "",
+        release=_release_number(view, service.stack, task) if service is not None else 0,
     )
     return ServingTask(backend, task.node_id, view.status_of(task.id).missing_ports, task.spec, task.spec_version)
+
+
+def _release_number(view: View, stack: str, task: Task) -> int:
+    """Return the number of the release that brought a task's version, or 0 if none did, or the history has lost it."""
+    return next((release.number for release in view.stored_releases(stack) if release.revision == task.revision), 0)
 
 
 def _has_passed_check(view: View, task: Task) -> bool:
