@@ -12,7 +12,7 @@ from stackd.engine.state.model import Task
 from stackd.engine.state.routes.traffic import is_failing, relieved_moving_task, relieved_task
 from stackd.engine.state.view import View
 from stackd.ingress.desired_state import RouteBackend
-from stackd.manager.views.services.tasks import task_name
+from stackd.manager.core.lookup import node_name
 
 
 class ServingTask(NamedTuple):
@@ -37,7 +37,7 @@ def serving_task(view: View, task: Task, address: str) -> ServingTask:
         is_failing=is_failing(view, task),
         has_passed_check=_has_passed_check(view, task),
         node=task.node_id,
-        name=task_name(view, service.name, task) if service is not None else "",
+        name=f"{service.name}.{task.slot or node_name(view, task.node_id)}" if service is not None else "",
         release=_release_number(view, service.stack, task) if service is not None else 0,
     )
     return ServingTask(backend, task.node_id, view.status_of(task.id).missing_ports, task.spec, task.spec_version)
