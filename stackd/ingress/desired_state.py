@@ -7,6 +7,8 @@ disk.
 
 from __future__ import annotations
 
+import hashlib
+
 import msgspec
 
 from stackd.base.ids import TaskId
@@ -122,6 +124,11 @@ class IngressRoute(Record):
         if self.cell is not None:
             return f"{self.host}{self.cell.prefix}#{self.cell.step}"
         return route_key(self.host, self.path, self.match)
+
+    @property
+    def target_key(self) -> str:
+        """Return the key of the route's target in HAProxy's maps and logs. It changes when another service gets the route."""
+        return hashlib.sha256(f"{self.service} {self.key}".encode(errors="replace")).hexdigest()[:20]
 
     @property
     def has_rules(self) -> bool:

@@ -22,6 +22,8 @@ from stackd.ingress import error_pages, health_path
 from stackd.ingress.acme_challenges import ACME_TLS_PROTOCOL
 from stackd.ingress.desired_state import CANARY_HEADER
 from stackd.ingress.haproxy_template import TEMPLATE, TLS_ALPN_TEMPLATE
+from stackd.ingress.requests import proxy_lines
+from stackd.ingress.requests.records import SLOW_MS
 from stackd.ingress.traffic import LATENCY_BOUNDS_MS, STATUS_CLASSES
 from stackd.ingress.versions import ASSET_EXTENSIONS
 from stackd.util.pinned_code import read_installed
@@ -132,9 +134,9 @@ FAILED_ANSWERS = "failed_answers"
 DEPARTED = "departed"
 """Name of the stick table with the address and port of each client that has closed its connection while requests wait."""
 
-READY, LOGGING = ".", "log"
+READY, LOGGING, KEEPING = ".", "log", "keep"
 """Special key in HAProxy's map of HTTPS hosts. Without it, HAProxy responds with 503 instead of 404. The value LOGGING turns
-the access log on.
+the access log on, and KEEPING logs only failed and slow requests, for the daemon.
 """
 
 _NOBODY = 65534
@@ -165,12 +167,19 @@ _COMPRESSED_TYPES = (
     " application/xhtml+xml application/wasm image/svg+xml"
 )
 
-_LOG_FORMAT = (
-    '{"time":"%[date,utime(%Y-%m-%dT%H:%M:%SZ)]","client":"%[var(txn.client),json(utf8s)]",'
-    '"method":"%[capture.req.method,json(utf8s)]","host":"%[var(txn.host),json(utf8s)]",'
-    '"path":"%[var(txn.path),json(utf8s)]","status":%ST,"bytes":%B,"milliseconds":%Ta,'
-    '"task":"%[srv_name,regsub(^hop$,),concat(,txn.task),field(1,.)]","termination":"%ts"}'
-)
+_TAKE_TASK = """\
+  http-response set-var(txn.task) res.hdr(x-stackd-task){condition}
+  http-response del-header x-stackd-task{condition}"""
+"""Rules of a backend that leads to an internal frontend, which alone knows the task."""
+
+_NAME_TASK = f"""\
+  http-response set-var(txn.task,ifnotset) srv_name
+  http-after-response set-var(txn.task,ifnotset) srv_name,concat({proxy_lines.UNANSWERED})
+  http-after-response set-var(txn.task,ifnotset) str({WAITING}{proxy_lines.UNANSWERED})
+  http-after-response set-var(txn.task) var(txn.dropped_by),concat({proxy_lines.UNANSWERED}) \
+if {{ var(txn.task) -m end {proxy_lines.UNANSWERED} }}
+  http-after-response set-header x-stackd-task %[var(txn.task)]"""
+"""Rules with which an internal frontend names the task that has answered, or else the one that has failed to."""
 
 _USE_CANARY = "use_backend %[{canaries}] if {{ req.hdr({header}) -m str 1 }} {{ {canaries} -m found }}"
 _USE_ROUTE = "use_backend %[var(txn.route),field(1,|)]"
@@ -198,11 +207,14 @@ class ProxyOptions(NamedTuple):
 
 
 class Descriptors(NamedTuple):
-    """The file descriptors that HAProxy inherits: sockets that listen for HTTP and for HTTPS, and the access log."""
+    """The file descriptors that HAProxy inherits: sockets that listen for HTTP and for HTTPS, the access log, and the pipe
+    for the requests that the daemon keeps.
+    """
 
     plain: Sequence[int]
     secure: Sequence[int]
     access_log: int
+    requests: int
 
 
 class BackendKind(enum.StrEnum):
@@ -297,7 +309,14 @@ def render_config(
         room=CHROOT,
         binds="\n".join(binds),
         log=descriptors.access_log,
-        log_format=_LOG_FORMAT,
+        requests=descriptors.requests,
+        request_bytes=proxy_lines.MAX_LINE_BYTES,
+        log_format=proxy_lines.LOG_FORMAT,
+        keeping=KEEPING,
+        slow_ms=SLOW_MS,
+        take_task=_TAKE_TASK.format(condition=""),
+        take_task_after_wait=_TAKE_TASK.format(condition=f" if {{ srv_name -m str {WAITING} }}"),
+        name_task=_NAME_TASK,
         logging=LOGGING,
         ready=READY,
         secure=HTTPS_MAP,
@@ -329,11 +348,11 @@ def _counting_rules() -> Iterator[str]:
     Only `http-after-response` sees the responses that HAProxy makes itself. HAProxy 2.6 has no counting action there, so the
     rules use a sample fetch that increments.
     """
+    yield "  http-after-response set-var(txn.took) date(0,ms),sub(txn.start)"
     yield "  http-after-response allow if { var(txn.is_own) -m found }"
     count = "  http-after-response set-var(txn.count) sc_inc_gpc({},0) if {}"
     for index, statuses in enumerate(("lt 300", "300:399", "400:499", "ge 500")):
         yield count.format(index, f"{{ status {statuses} }}")
-    yield "  http-after-response set-var(txn.took) date(0,ms),sub(txn.start)"
     for index, bound in enumerate(LATENCY_BOUNDS_MS, len(STATUS_CLASSES)):
         yield f"  http-after-response allow if {{ var(txn.took) -m int le {bound} }}"
         yield count.format(index, "TRUE")
@@ -368,5 +387,5 @@ def config_description(options: ProxyOptions) -> str:
     """Return the value of HAProxy's `description` setting: the ports and a hash of the configuration. A restarted daemon
     compares it to decide whether it can keep the running HAProxy.
     """
-    text = render_config("", options, Descriptors((0,), (1,), 2), {}) + "".join(SCRIPTS.values())
+    text = render_config("", options, Descriptors((0,), (1,), 2, 3), {}) + "".join(SCRIPTS.values())
     return f"stackd {options.ports[0]} {options.ports[1]} {hashlib.sha256(text.encode()).hexdigest()[:16]}"

@@ -26,6 +26,7 @@ from stackd.ingress.access_log import open_access_log, rotate_access_log
 from stackd.ingress.haproxy_runtime import HaproxyRuntime, certificate_file
 from stackd.ingress.haproxy_tables import Tables
 from stackd.ingress.ignored_calls import with_ignored_calls
+from stackd.ingress.requests.pipe import open_pipe
 from stackd.util import syscalls
 
 log = logging.getLogger(__name__)
@@ -140,7 +141,8 @@ def start_proxy(
             path.write_bytes(content)
         requests, output = stack.enter_context(open_access_log(access_log)), stack.enter_context((folder / _LOG).open("ab"))
         output.truncate(0)
-        descriptors = config.Descriptors(plain, secure, requests.fileno())
+        pipe = stack.enter_context(open_pipe(folder))
+        descriptors = config.Descriptors(plain, secure, requests.fileno(), pipe.fileno())
         path = folder / f"{_CONFIG}.new"
         instance = os.urandom(4).hex()
         path.write_text(
@@ -153,7 +155,7 @@ def start_proxy(
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
-                pass_fds=(*plain, *secure, requests.fileno()),
+                pass_fds=(*plain, *secure, requests.fileno(), pipe.fileno()),
                 start_new_session=True,
                 cwd="/",
             )

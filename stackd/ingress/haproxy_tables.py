@@ -42,6 +42,7 @@ from urllib.parse import quote, unquote_to_bytes
 
 from msgspec.structs import replace
 
+from stackd.engine.state.values import IngressSettings
 from stackd.engine.state.values.sources import WEBHOOK_PATH
 from stackd.ingress import haproxy_config as config
 from stackd.ingress.desired_state import EXACT_END, AuthService, IngressRoute, Listener, NodeIngress, RouteBackend, map_paths
@@ -133,12 +134,18 @@ def plan_tables(
         if is_guarded:  # a path that matches no route as it is written may match one once it is normalized
             tables.maps[config.ROUTE_MAP].setdefault(f"{host}/", f"{_NO_ROUTE}||0|||a")
     secure = {site.host: "1" for site in wanted.sites if site.secure and site.host in certified}
-    tables.maps[config.HTTPS_MAP] = secure | {config.READY: config.LOGGING if wanted.settings.access_log else "1"}
+    tables.maps[config.HTTPS_MAP] = secure | {config.READY: _log_mode(wanted.settings)}
     answers = (one for one in wanted.answers if not one.host and is_word(one.token) and is_word(one.answer))
     tables.maps[config.CHALLENGE_MAP] = {one.token: one.answer for one in answers}
     tables.maps[config.WEBHOOK_MAP] = {f"{webhook.host}{WEBHOOK_PATH}{webhook.source}": "1" for webhook in wanted.webhooks}
     tables.maps[config.TRUSTED_MAP] = dict.fromkeys(wanted.settings.trusted_proxies, "1")
     return tables
+
+
+def _log_mode(settings: IngressSettings) -> str:
+    if settings.access_log:
+        return config.LOGGING
+    return config.KEEPING if settings.keep_requests else "1"
 
 
 def _with_https_rules(wanted: NodeIngress, certified: Collection[str], *, has_lua: bool) -> NodeIngress:
@@ -247,7 +254,7 @@ def _add_target(tables: Tables, target: IngressRoute | AuthService, *, can_wait:
 
 
 def _target_key(target: IngressRoute | AuthService) -> str:
-    return _digest(f"{target.service} {target.key}") if isinstance(target, IngressRoute) else _destination(target).key
+    return target.target_key if isinstance(target, IngressRoute) else _destination(target).key
 
 
 def _targets(site: IngressRoute) -> Iterable[IngressRoute | AuthService]:

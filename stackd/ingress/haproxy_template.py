@@ -54,11 +54,13 @@ frontend entry from frontends
   maxconn {connections}
   option idle-close-on-response
   log fd@{log} len 8192 format raw local0 crit
+  log fd@{requests} len {request_bytes} format raw local0 err
   log-format '{log_format}'
   unique-id-format {ticket}
   acl trusted var(txn.client) -m found
   acl secure var(txn.scheme) -m str https
   acl has_route var(txn.route) -m found
+  acl keeping var(txn.state) -m str {keeping}
   acl safe method {safe_methods}
   acl waits var(txn.route) -m beg {waiting}|
 
@@ -85,9 +87,10 @@ lua: http-request lua.forwarded if {{ src,map_ip({folder}/{trusted}) -m found }}
   http-request add-header X-Forwarded-Host %[req.fhdr(host)] if !trusted
   http-request add-header X-Forwarded-Port %[dst_port] if !trusted
   http-request set-log-level crit if {{ var(txn.state) -m str {logging} }}
-  http-request set-var(txn.client) src if {{ var(txn.state) -m str {logging} }} !trusted
+  http-request set-var(txn.client) src if !trusted
 
   acl webhook var(txn.host),concat(,txn.path),map_str({folder}/{webhooks}) -m found
+  http-request set-log-level err if {{ var(txn.path) -m beg {webhook_path} }} webhook keeping
   http-request allow if {{ var(txn.path) -m beg {webhook_path} }} webhook secure
   use_backend webhooks if !has_route webhook
 
@@ -98,6 +101,10 @@ lua: http-request lua.forwarded if {{ src,map_ip({folder}/{trusted}) -m found }}
   http-request redirect code 308 location https://%[var(txn.host)]{port}%[pathq] if !secure \
 {{ var(txn.host),regsub(^[^.]*,*),map_str({folder}/{secure}) -m found }}
   http-request return status 404 content-type text/plain lf-string "No service has the name %[var(txn.host)]\\n" if !has_route
+
+  # Before HAProxy 2.8, only a task's answer can silence a line. The daemon discards the others that aren't failed or slow.
+  http-request set-log-level err if keeping
+  http-response set-log-level silent if keeping {{ status lt 500 }} {{ date(0,ms),sub(txn.start) lt {slow_ms} }}
 
   acl plain var(txn.route) -m end |-
   acl has_rules var(txn.route) -m end r
@@ -149,6 +156,7 @@ lua: http-request lua.normalize if {{ var(txn.normalized) -m found }}
   http-request deny deny_status 400 if {{ var(txn.normalized) -m str due invalid }}
 lua: http-request lua.request
   http-request deny deny_status 503 if !{{ var(txn.passed) -m found }}
+{take_task}
   server {waiting} {waiting_address} {with_ticket}
 
 backend {waiting} from abandonable
@@ -156,12 +164,14 @@ backend {waiting} from abandonable
   timeout server 24d
   stick-table type string len 128 size 20k expire 1m store conn_cur
   http-request track-sc1 unique-id
+{take_task}
   server {waiting} {waiting_address} {with_ticket}
 
 frontend wait from abandonable
   bind unix@{folder}/{room}/{waiting_socket} uid {nobody} mode 600 accept-proxy
   http-after-response set-header Connection close if !{{ status 101 }}
   http-response set-status 204 if {{ status 200 }} {only_grpc_status}
+{name_task}
   unique-id-format %[fc_pp_unique_id]
   http-request disable-l7-retry if !{{ method {safe_methods} }}
   http-request set-var(txn.now) date(0,ms)
@@ -181,8 +191,7 @@ backend {maintenance} from common
 backend to_hop from common
   retry-on conn-failure
   timeout server 24d
-  http-response set-var(txn.task) res.hdr(x-stackd-task)
-  http-response del-header x-stackd-task
+{take_task}
   server hop unix@/hop.sock {with_ticket} pool-max-conn 0
 
 # The table has a checksum of the name of the task that has answered a ticket with 404. It counts the ticket's second tries
@@ -192,8 +201,7 @@ backend assets from common
   retry-on conn-failure 404
   timeout server 24d
   stick-table type string len 128 size 20k expire 10s store gpt0,gpc0,gpc1
-  http-response set-var(txn.task) res.hdr(x-stackd-task)
-  http-response del-header x-stackd-task
+{take_task}
   server hop unix@/hop.sock {with_ticket} pool-max-conn 0
 
 # The socket belongs to the newest process, whose backends may have other names than those of the ticket's process.
@@ -209,7 +217,7 @@ frontend hop from frontends
   http-request set-var(txn.route) fc_pp_unique_id,field(6,|) if same_process
   http-request set-var(txn.route) fc_pp_unique_id,field(1,|),map_str({folder}/{target_map}),field(1,|) if !same_process
   http-response set-status 204 if {{ status 200 }} {only_grpc_status}
-  http-after-response set-header x-stackd-task %[srv_name]
+{name_task}
 
   http-response set-var(txn.answered) srv_name,crc32 if asset {{ status 404 }} !second_try
   http-response track-sc1 fc_pp_unique_id table assets if {{ var(txn.answered) -m found }}
@@ -277,6 +285,7 @@ defaults tasks from common
 lua: tcp-response content lua.watch_try {retries} if {{ var(txn.first_try) -m found }} || {{ srv_name -m str {waiting} }}
   tcp-response content set-var(txn.first_try,ifnotset) var(txn.try)
 
+{take_task_after_wait}
   http-request set-timeout server var(txn.timeout) if {{ var(txn.timeout) -m found }}
   http-request allow if !{{ be_name,concat(.mixed),{versions} -m found }}
   http-request set-var(txn.can_prove) bool(1) unless {is_asset}

@@ -38,6 +38,7 @@ from stackd.ingress.haproxy_runtime import GRACE_SECONDS, CommandRejected, Hapro
 from stackd.ingress.haproxy_tables import plan_tables
 from stackd.ingress.hung_sessions import BusyServer, Connection, Hang, Peer, has_ended, hung_ports
 from stackd.ingress.passwords import PasswordVerifier
+from stackd.ingress.requests.keeper import RequestKeeper
 from stackd.ingress.traffic import TrafficMeter
 from stackd.util.reconciler import ReconcilerThread
 from stackd.util.replaced_code import find_replaced_code
@@ -119,13 +120,18 @@ class IngressHost(Protocol):
 
 
 class IngressReconciler:
-    """Keeps the HAProxy process of one ingress node in its desired state. It logs to `access_log`. Thread-safe.
+    """Keeps the HAProxy process of one ingress node in its desired state. It logs to `access_log` and `requests`.
+    Thread-safe.
 
     `report_now` is called in the reconciler's thread when `is_down` changes, or `traffic` has urgent counts.
     """
 
     def __init__(
-        self, host: IngressHost, access_log: Path = Path(os.devnull), report_now: Callable[[], object] = lambda: None
+        self,
+        host: IngressHost,
+        access_log: Path = Path(os.devnull),
+        report_now: Callable[[], object] = lambda: None,
+        requests: RequestKeeper | None = None,
     ) -> None:
         self.traffic = TrafficMeter()
         self.warning = ""
@@ -135,6 +141,7 @@ class IngressReconciler:
         self._host = host
         self._report_now = report_now
         self._access_log = access_log
+        self._requests = requests
         self.desired = self._received = NO_INGRESS
         """The last whole update, and the same with the parts of an update that is still arriving."""
         self._apply_seconds = LatencyWindow()
@@ -188,6 +195,8 @@ class IngressReconciler:
             if not message.is_continued:
                 self.desired = self._received
         if not all(message.is_continued for _, message in updates):
+            if self._requests is not None:
+                self._requests.follow(self.desired)
             self._try_apply(has_changed=True, is_check=False)
             self._apply_seconds.record(time.monotonic() - updates[0][0])
             self._drain_backoff.reset()
@@ -254,6 +263,8 @@ class IngressReconciler:
                 return "overlay networks are unavailable on this node: they require root, nftables and VXLAN"
             self._connected, self._folder = desired.attachments, namespace.parent
         assert self._folder is not None
+        if self._requests is not None:
+            self._requests.attach(self._folder)
         if self._has_lua is None:
             self._has_lua = supports_lua(program)
         options = ProxyOptions(
@@ -338,6 +349,8 @@ class IngressReconciler:
             raise StackdError("entry.proxy.start", "haproxy is running but does not respond") from None
         except OSError:
             info = {}
+        if self._requests is not None and "Pid" in info:
+            self._requests.count_dropped(info["Pid"], int(info.get("DroppedLogs", 0)))
         is_attached = "Pid" in info and _is_in_namespace(info["Pid"], folder / NAMESPACE)
         if not is_attached or info.get("description") != config_description(options):
             self._start(program, folder, options, replaced=int(info["Pid"]) if is_attached else 0)
@@ -400,6 +413,8 @@ class IngressReconciler:
             folder = namespace.parent
         self._terminate(folder)
         self._close_verifier()
+        if self._requests is not None:
+            self._requests.detach()
         self._host.connect(())
         self._host.remove(folder)
         self._runtime, self._connected, self._folder = None, None, None

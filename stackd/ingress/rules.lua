@@ -223,6 +223,7 @@ end
 
 -- Answer 503. A browser gets the page of a site that is down, and any other client the reason.
 local function unavailable(txn, reason)
+  txn:set_var("txn.refusal", reason)
   local response = reply(503, reason, "retry-after", 5)
   if (txn.f:req_fhdr("accept") or ""):find("text/html", 1, true) then
     response.body = UNAVAILABLE_PAGE

@@ -19,6 +19,7 @@ class IngressRequest(Message, frozen=True, kw_only=True):
     middlewares: dict[str, str] | None = None
     default_rule: str | None = None
     health_path: str | None = None
+    keep_requests: bool | None = None
 
 
 class ClusterRequest(Message, frozen=True, kw_only=True):

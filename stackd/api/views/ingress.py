@@ -16,6 +16,8 @@ class IngressSettingsView(View, frozen=True, kw_only=True):
     middlewares: tuple[str, ...]
     default_rule: str = ""
     health_path: str = ""
+    keep_requests: bool | None = None
+    """None if the leader is too old to keep any."""
 
 
 class RouteTrafficView(View, frozen=True, kw_only=True):

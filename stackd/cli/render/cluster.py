@@ -46,6 +46,7 @@ def _ingress(settings: IngressSettingsView | None) -> dict[str, str]:
         "Default rule": settings.default_rule,
         "Health path": settings.health_path,
         "Access log": "on" if settings.access_log else "",
+        "Keep requests": "off" if settings.keep_requests is False else "",
         "Header limit": f"{settings.header_limit // 1024} KiB"
         if settings.header_limit != IngressSettings().header_limit
         else "",

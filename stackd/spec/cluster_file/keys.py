@@ -235,6 +235,14 @@ SETTINGS = _group(
             "--access-log/--no-access-log",
         ),
         Key(
+            "keep_requests",
+            Kind.BOOLEAN,
+            "Keep failed and slow HTTP requests for seven days, for `stackd logs --requests` (default: on). Turning it off "
+            "deletes them.",
+            "--keep-requests/--no-keep-requests",
+            unset=True,
+        ),
+        Key(
             "header_limit",
             Kind.SIZE,
             "Largest size of a request's or response's headers (default: 56k).",

@@ -19,6 +19,7 @@ from stackd.base.time import Instant
 from stackd.engine.state.values import IngressSettings
 from stackd.ingress.desired_state import HostCertificate, IngressRoute, NodeIngress, RouteBackend
 from stackd.ingress.reconciler import IngressReconciler
+from stackd.ingress.requests.keeper import RequestKeeper
 from stackd.net.kernel import namespaces
 from stackd.security import internal_ca
 from stackd.spec.routing.rules import Rules
@@ -147,10 +148,23 @@ class ProxyUnderTest:
         subprocess.run([*self.enter, "ip", "link", "set", "lo", "up"], check=True)
         self.task, self.auth = self.start_task(TASK.address), self.start_task(TASK.address, AUTH_PORT, AuthHandler)
         self.host = FakeIngressHost(folder)
-        self.reconciler = IngressReconciler(self.host, folder / "access.log")
-        self.inside(self.reconciler.open)  # the reconciler's thread stays in the namespace
-        stack.callback(self.reconciler.remove)
+        self.start_daemon()
+        stack.callback(self._remove)
         self._is_slow = False
+
+    def start_daemon(self) -> None:
+        """Start the daemon's side of the proxy. It adopts a running HAProxy when it gets routes."""
+        self.requests = RequestKeeper(self.folder / "requests")
+        self.reconciler = IngressReconciler(self.host, self.folder / "access.log", requests=self.requests)
+        self.inside(self.reconciler.open)  # the reconciler's thread stays in the namespace
+
+    def stop_daemon(self) -> None:
+        self.reconciler.close()
+        self.requests.close()
+
+    def _remove(self) -> None:
+        self.reconciler.remove()
+        self.requests.close()
 
     def inside[T](self, function: Callable[[], T]) -> T:
         return namespaces.inside(str(self._namespace), function)

@@ -41,7 +41,7 @@ def test_ingress_state_repr_hides_private_keys() -> None:
 
 
 def test_haproxy_config_has_the_given_sockets_and_a_description_that_depends_on_the_ports() -> None:
-    text = render_config("/run/p", ProxyOptions((8080, 8443)), Descriptors((3, 4), (5,), 6), {})
+    text = render_config("/run/p", ProxyOptions((8080, 8443)), Descriptors((3, 4), (5,), 6, 7), {})
     assert f"description {config_description(ProxyOptions((8080, 8443)))}\n" in text
     assert config_description(ProxyOptions((8080, 8443))) != config_description(ProxyOptions(PORTS))
     assert "location https://%[var(txn.host)]:8443%[pathq]" in text

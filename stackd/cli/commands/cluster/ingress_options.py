@@ -27,6 +27,7 @@ _OPTIONS = (
     key_option(SETTINGS["ingress"]["middlewares"], multiple=True),
     key_option(SETTINGS["ingress"]["default_rule"]),
     key_option(SETTINGS["ingress"]["access_log"], default=None),
+    key_option(SETTINGS["ingress"]["keep_requests"], default=None),
     key_option(SETTINGS["ingress"]["header_limit"], type=str),
     key_option(SETTINGS["ingress"]["health_path"]),
 )
@@ -43,6 +44,7 @@ def ingress_options(command: Callable[..., None]) -> Callable[..., None]:
             trust=options.pop("trusted_proxy_add"),
             distrust=options.pop("trusted_proxy_rm"),
             access_log=options.pop("access_log"),
+            keep_requests=options.pop("keep_requests"),
             header_limit=None if limit is None else shorthand.byte_size(limit),
             middlewares=_read_middlewares(files) if files else None,
             default_rule=options.pop("default_rule"),
