@@ -79,7 +79,9 @@ class Agent:
         self._archive = LogArchive(host.log_archive, clock) if host.log_archive else None
         heartbeat_due = asyncio.Event()
         mesh = host.mesh or RoutingMeshNode()
-        ingress = IngressNode(executor.networks, host.access_log, heartbeat_due.set, host.proxy_sockets, host.exclusion)
+        ingress = IngressNode(
+            executor.networks, host.access_log, heartbeat_due.set, host.proxy_sockets, host.exclusion, host.kept_requests
+        )
         self._networking = NodeNetworking(executor.networks, mesh, ingress, host.monitor)
         self._describer = NodeDescriber(
             node_id,
@@ -206,6 +208,7 @@ class Agent:
         migration = self._executor.migration
         await self._networking.mesh.open(lambda service: migration is not None and migration.is_redirected(service))
         try:
+            await self._networking.ingress.open()
             if self._host.monitor is not None:
                 await self._host.monitor.start(self._heartbeats.describe_now)
             async with asyncio.TaskGroup() as group:
@@ -269,7 +272,7 @@ class Agent:
         )
         group.create_task(paused_tasks.run(), name="paused tasks")
         builds = BuildRequests(self._executor, self._host.builds, group) if self._host.builds is not None else None
-        queries = QueryHandlers(self._executor, tasks, self._networking.mesh, builds)
+        queries = QueryHandlers(self._executor, tasks, self._networking.mesh, builds, self._networking.ingress)
         return RequestTargets(self._executor, tasks, queries, NodeLogs(tasks, self._archive), backups, self._host.cache)
 
     async def _start_upkeep(self, tasks: TaskSet, group: asyncio.TaskGroup) -> None:

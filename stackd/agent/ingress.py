@@ -23,11 +23,14 @@ from stackd.agent.executor.network import proxy_namespace
 from stackd.agent.executor.network.listeners import describe_port_holder
 from stackd.api.agent.messages import CLUSTER_NETWORKS_FEATURE
 from stackd.api.agent.networks import INGRESS_ERROR_PREFIX, INGRESS_FEATURE
+from stackd.api.agent.requests import KEEPS_REQUESTS_FEATURE, KeptRequestsReport
 from stackd.base.ids import TaskId
 from stackd.engine.state.values import Attachment, NodeDescription
 from stackd.ingress.desired_state import NO_INGRESS, HealthPlan, NodeIngress
 from stackd.ingress.hung_sessions import Peer
 from stackd.ingress.reconciler import IngressReconciler
+from stackd.ingress.requests.keeper import RequestKeeper
+from stackd.ingress.requests.records import RequestFilter
 from stackd.ingress.traffic import TrafficReport
 from stackd.net.kernel import namespaces, sock_diag
 
@@ -46,11 +49,29 @@ class IngressNode:
         report_now: Callable[[], None] = lambda: None,
         sockets: DaemonSockets | None = None,
         exclusion: Path | None = None,
+        kept_requests: Path | None = None,
     ) -> None:
+        self._requests_folder = kept_requests
+        self._requests: RequestKeeper | None = None
+        self._search_turn = asyncio.Lock()
         self._report_now = report_now
         self._host = _ProxyHost(networks, sockets, exclusion)
         self._access_log = access_log or Path(os.devnull)
         self._proxy: IngressReconciler | None = None
+
+    async def open(self) -> None:
+        """Start looking after the kept requests. They also expire on a node that is no entry node any more."""
+        if self._requests_folder is not None:
+            self._requests = await asyncio.to_thread(RequestKeeper, self._requests_folder)
+
+    async def find_requests(self, wanted: RequestFilter) -> KeptRequestsReport:
+        if self._requests is None:
+            return KeptRequestsReport()
+        try:
+            async with self._search_turn:  # searches must not take all threads
+                return KeptRequestsReport(found=await asyncio.to_thread(self._requests.search, wanted))
+        except OSError as error:
+            return KeptRequestsReport(error=f"it cannot read its files: {error.strerror}")
 
     @property
     def warning(self) -> str:
@@ -80,7 +101,7 @@ class IngressNode:
         """Add the ingress feature to the node description if the node supports overlay networks, which the proxy needs."""
         if CLUSTER_NETWORKS_FEATURE not in description.features:
             return description
-        return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE))
+        return msgspec.structs.replace(description, features=(*description.features, INGRESS_FEATURE, KEEPS_REQUESTS_FEATURE))
 
     def apply(self, message: NodeIngress) -> None:
         """Pass the manager's HTTP routes and TLS certificates to this node's ingress proxy. The first call starts supervising
@@ -88,7 +109,7 @@ class IngressNode:
         """
         if self._proxy is None:
             report = partial(asyncio.get_running_loop().call_soon_threadsafe, self._report_now)
-            self._proxy = IngressReconciler(self._host, self._access_log, report)
+            self._proxy = IngressReconciler(self._host, self._access_log, report, self._requests)
             self._proxy.open()
         self._proxy.submit(message)
 
@@ -101,11 +122,15 @@ class IngressNode:
         """Stop the ingress proxy and remove its state. Used when the node leaves its cluster."""
         proxy = self._proxy or IngressReconciler(self._host)
         await asyncio.to_thread(proxy.remove)
+        if self._requests is not None:
+            await asyncio.to_thread(self._requests.clear)
 
     async def close(self) -> None:
         """Stop supervising the ingress proxy process, and leave it running."""
         if self._proxy is not None:
             await asyncio.to_thread(self._proxy.close)
+        if self._requests is not None:
+            await asyncio.to_thread(self._requests.close)
         self._host.serve_sockets(NO_INGRESS)
 
 

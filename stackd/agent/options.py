@@ -40,6 +40,8 @@ class HostOptions(NamedTuple):
     monitor: HostMonitor | None = None
     """Watches the host's firewall and the paths to other nodes."""
     access_log: Path | None = None
+    kept_requests: Path | None = None
+    """The directory that keeps the failed and slow requests of the node's proxy."""
     log_archive: Path | None = None
     """The directory that keeps the logs of removed tasks."""
     contents: Path | None = None

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from stackd.agent.builds.requests import NO_DOCKER, BuildRequests
 from stackd.agent.executor.base import Executor
+from stackd.agent.ingress import IngressNode
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
@@ -40,6 +41,7 @@ from stackd.api.agent.messages import (
     HAS_FILES,
     HOST_USAGE,
     IMAGE_SETTINGS,
+    KEPT_REQUESTS,
     LOCAL_IMAGES,
     LOOK_AT_TASKS,
     NETWORK_STATUS,
@@ -52,6 +54,7 @@ from stackd.api.agent.messages import (
 from stackd.api.agent.networks import NetworkReport, NetworkStatusRequest
 from stackd.api.agent.new_hosts import ProbesSent, SendProbesRequest
 from stackd.api.agent.query import QueryRequest, QueryResponse, query_handlers
+from stackd.api.agent.requests import KeptRequestsReport, KeptRequestsRequest
 from stackd.api.agent.swarm_migration import SwarmMigrationRequest, SwarmMigrationResponse
 from stackd.api.agent.usage import HostUsageReport, HostUsageRequest, UsageReport, UsageRequest
 from stackd.base.errors import StackdError
@@ -67,7 +70,15 @@ MAX_PARALLEL_LOOKS = 4
 class QueryHandlers:
     """One handler for each query. An exception ends the session, so a handler returns an expected error in its response."""
 
-    def __init__(self, executor: Executor, tasks: TaskSet, mesh: RoutingMeshNode, builds: BuildRequests | None = None) -> None:
+    def __init__(
+        self,
+        executor: Executor,
+        tasks: TaskSet,
+        mesh: RoutingMeshNode,
+        builds: BuildRequests | None = None,
+        ingress: IngressNode | None = None,
+    ) -> None:
+        self._ingress = ingress
         self._builds = builds
         self._executor = executor
         self._tasks = tasks
@@ -92,6 +103,10 @@ class QueryHandlers:
     @NETWORK_STATUS.handler
     async def network_status(self, _request: NetworkStatusRequest) -> NetworkReport:
         return NetworkReport(networks=await self._executor.networks.observe())
+
+    @KEPT_REQUESTS.handler
+    async def kept_requests(self, request: KeptRequestsRequest) -> KeptRequestsReport:
+        return KeptRequestsReport() if self._ingress is None else await self._ingress.find_requests(request.wanted)
 
     @SEND_PROBES.handler
     async def send_probes(self, request: SendProbesRequest) -> ProbesSent:

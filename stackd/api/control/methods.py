@@ -26,6 +26,7 @@ from stackd.api.control.plans import PLAN_METHODS
 from stackd.api.control.previews import PREVIEW_METHODS
 from stackd.api.control.registries import REGISTRY_METHODS
 from stackd.api.control.releases import RELEASE_METHODS
+from stackd.api.control.requests import REQUEST_METHODS
 from stackd.api.control.restores import RESTORE_METHODS
 from stackd.api.control.revisions import REVISION_METHODS
 from stackd.api.control.runs import RUN_METHODS
@@ -47,6 +48,7 @@ METHODS = (
     *OBJECT_METHODS,
     *FILE_KEY_METHODS,
     *LOG_METHODS,
+    *REQUEST_METHODS,
     *SOURCE_METHODS,
     *PREVIEW_METHODS,
     *REVISION_METHODS,

@@ -183,6 +183,7 @@ class NodeRuntime:
                         more_warnings=lambda: (*executor_warnings(self._options, identity), *self._addresses.warnings()),
                     ),
                     access_log=self._data_dir.path / "access.log",
+                    kept_requests=self._data_dir.path / "requests",
                     proxy_sockets=sockets,
                     log_archive=self._data_dir.task_logs,
                     contents=self._data_dir.contents,

@@ -26,6 +26,7 @@ from stackd.manager.control.log_handlers import LogHandlers
 from stackd.manager.control.networks import NetworkHandlers
 from stackd.manager.control.objects import ObjectHandlers
 from stackd.manager.control.one_offs import OneOffHandlers
+from stackd.manager.control.request_handlers import RequestHandlers
 from stackd.manager.control.rereading import RereadHandlers
 from stackd.manager.control.runs import RunHandlers
 from stackd.manager.control.services import ServiceHandlers
@@ -124,6 +125,7 @@ class Control(DaemonHandlers):
             ServiceHandlers(writer, tags, gate),
             StackHandlers(writer),
             LogHandlers(writer, session_of),
+            RequestHandlers(view, session_of),
             StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
             DeployHandlers(writer, sealer, off_loop, tags, surveyor, accept_uploads, paths),
             revisions,

@@ -45,6 +45,9 @@ class NodeQueries:
         finally:
             table.close(pending.number)
 
+    def supports[Q: QueryRequest, A: QueryResponse](self, query: Query[Q, A]) -> bool:
+        return query.is_supported(self._features())
+
     def tell[Q: QueryRequest, A: QueryResponse](self, query: Query[Q, A], request: Q) -> None:
         """Send a request whose response doesn't matter, if the agent supports it."""
         if query.is_supported(self._features()):

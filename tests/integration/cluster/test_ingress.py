@@ -181,6 +181,11 @@ def test_ingress_proxy_applies_rules_from_stack_files_labels_and_settings_and_st
         return [one["subject"] for one in problems if one["kind"] == "errors"]
 
     cluster.eventually(lambda: "guarded_web" in failing(), "the 5xx answers are a problem")
+    listed = run_cli(leader, "logs", "guarded", "--requests", "--status", "403,5xx", "-o", "json").splitlines()
+    assert {(one["node"], one["host"], one["status"]) for one in map(json.loads, listed) if "warning" not in one} >= {
+        ("node2", "office.test", 403),
+        ("node2", "wrong.test", 503),
+    }
     run_cli(leader, "cluster", "update", "--middlewares", "off", "--trusted-proxy-rm", client, "--no-access-log")
     run_cli(leader, "stack", "rm", "guarded")
 

@@ -54,6 +54,7 @@ VIEWER = """
     Control: Version Status Plan Events Stacks Services Watch Tasks Inspect Nodes Networks NetworkNodes Volumes Configs Secrets
     Control: EnvironmentKeys
     Control: Previews
+    Control: Requests
     Control: InspectConfig Logs Stats StatsHistory History FileKeys Sources Diff Registries PushedImages ReadDocker
     Control: BuildLogs ReadBuildLog Deployment Variables ImageLabels Applications
     Control: FollowDocker Who Why Urls BuildOutput SourceWaits CheckBuilders Picture BackupTargets Snapshots NetworkKeys
@@ -79,6 +80,7 @@ LIMITED = """
     Control: BuildLogs ReadBuildLog Deployment Variables ImageLabels Applications
     Control: LastPicture CreateSignIn SignIns RevokeSignIns
     Control: Picture ReadDocker WriteDocker Stats StatsHistory
+    Control: Requests
     Control: SyncStacks RetryCommit BuildOrders RebuildImages PushBuild FailBuild FailCheckedBuild
     Control: Apply Sync CommitResult Scale Update Pause SetStopped Rollback RemoveService RemoveStack PlanAction RunAction
     Control: CreateNetwork CreateConfig CreateSecret UpdateContent RemoveObject PushImages UnpushImage

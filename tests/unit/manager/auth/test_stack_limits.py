@@ -28,6 +28,7 @@ from stackd.api.control.objects import (
     FileRequest,
     RemoveRequest,
 )
+from stackd.api.control.requests import REQUESTS, RequestSearch
 from stackd.api.control.urls import URLS, UrlsRequest
 from stackd.api.control.volumes import RELEASE_VOLUME, REMOVE_VOLUME, VOLUMES, ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.control.why import WHY, WhyRequest
@@ -133,6 +134,7 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
         (control.EVENTS, control.EventsRequest(stack=stack)),
         (control.INSPECT, named),
         (LOGS, LogsRequest(name=stack, grep="a")),
+        *((REQUESTS, RequestSearch(names=(name,))) for name in (stack, service.name, task.id)),
         (stats.STATS, stats.StatsRequest(services=(service.name,))),
         (stats.STATS_HISTORY, stats.StatsHistoryRequest(stack=stack)),
         *((method, runs.RunRequest(name=service.name)) for method in (runs.START_RUN, runs.STOP_RUN)),
