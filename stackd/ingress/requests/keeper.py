@@ -207,6 +207,7 @@ class RequestKeeper:
             self._saved_notes = self._notes
 
     def _clear(self) -> None:
+        self._intake = Intake()
         self._gaps = Gaps()
         self._failed_and_slow.clear()
         self._ordinary.clear()
