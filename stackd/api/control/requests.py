@@ -21,6 +21,7 @@ class RequestSearch(Message, frozen=True, kw_only=True):
     - `since_ns`, `until_ns`: when the request arrived. 0 sets no bound.
     - `statuses`: inclusive ranges, of which one must match, such as `((500, 599),)`.
     - `slower_ns`: the least time until the answer began.
+    - `checks_names`: refuse a name that neither the cluster nor a matching request has. It may also be that of a removed stack.
     """
 
     names: tuple[str, ...] = ()
@@ -29,6 +30,7 @@ class RequestSearch(Message, frozen=True, kw_only=True):
     statuses: tuple[tuple[int, int], ...] = ()
     slower_ns: int = 0
     limit: int = DEFAULT_REQUESTS
+    checks_names: bool = False
 
 
 class RequestView(View, frozen=True, kw_only=True):

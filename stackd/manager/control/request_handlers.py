@@ -46,7 +46,7 @@ class RequestHandlers:
         settings = view.cluster.ingress if view.cluster is not None else IngressSettings()
         if not settings.keep_requests:
             return FoundRequests(keeps="none")
-        absent = [name for name in request.names if present_target(view, name) is None]
+        absent = [name for name in request.names if request.checks_names and present_target(view, name) is None]
         nodes = sorted(view.nodes.values(), key=lambda node: node_name(view, node.id))  # a former entry node has requests too
         names = [node_name(view, node.id) for node in nodes]
         reports = await asyncio.gather(*(self._ask(node, wanted) for node in nodes))

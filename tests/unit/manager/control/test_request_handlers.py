@@ -21,6 +21,7 @@ from stackd.ingress.requests.records import Gap, GapCause, NodeRequests
 from stackd.manager.control.request_handlers import RequestHandlers
 from stackd.manager.dispatcher.queries import NodeQueries
 from stackd.manager.views.routes.requests import merge_requests
+from tests.support.builders.engine import TEST_USER
 from tests.support.builders.kept_requests import a_request
 from tests.support.builders.live_manager import NODE, LiveManager
 from tests.support.simulator.loop import run
@@ -66,9 +67,9 @@ def test_newest_requests_of_all_nodes_come_with_the_gaps_among_them() -> None:
 def ask(session_of: Callable[[Any], Any], request: RequestSearch, caller: Caller = ADMIN, **settings: Any) -> FoundRequests:
     async def main() -> FoundRequests:
         async with LiveManager().running() as live:
-            await live.submit(RaiseLevel(level=FEATURE_LEVEL))
-            await live.submit(UpdateNode(principal=ANN, id=NODE, labels=(("stackd.entry", "on"),)))
-            await live.submit(UpdateCluster(principal=ANN, ingress=IngressChanges(**settings)))
+            await live.writer.execute(RaiseLevel(level=FEATURE_LEVEL))
+            await live.writer.execute(UpdateNode(principal=TEST_USER, id=NODE, labels=(("stackd.entry", "on"),)))
+            await live.writer.execute(UpdateCluster(principal=TEST_USER, ingress=IngressChanges(**settings)))
             try:
                 return await RequestHandlers(lambda: live.view, session_of).requests(request, caller)
             except StackdError as error:
@@ -111,7 +112,8 @@ def test_nodes_get_the_callers_limits() -> None:
 def test_removed_stack_is_found_and_an_unknown_name_is_an_error() -> None:
     node = node_with(NodeRequests(requests=(a_request(SECOND),)), [])
 
-    assert len(ask(node, RequestSearch(names=("shop",))).items) == 1
+    assert len(ask(node, RequestSearch(names=("shop",), checks_names=True)).items) == 1
+    assert len(ask(node, RequestSearch(names=("shop", "quiet"))).items) == 1
     with pytest.raises(StackdError) as raised:
-        ask(node, RequestSearch(names=("shop", "typo")))
+        ask(node, RequestSearch(names=("shop", "typo"), checks_names=True))
     assert raised.value.code == "service.unknown"

@@ -62,7 +62,12 @@ def test_requests_are_filtered_and_printed_with_what_is_missing(stackd):
     done = stackd("logs", "shop", "blog", "--requests", "--status", "404,5xx", "--slower", "2s", "--since", "1d", "-n", "1")
     assert stackd.control.requests == [
         RequestSearch(
-            names=("shop", "blog"), since_ns=NOW - DAY, statuses=((404, 404), (500, 599)), slower_ns=2 * SECOND, limit=1
+            names=("shop", "blog"),
+            since_ns=NOW - DAY,
+            statuses=((404, 404), (500, 599)),
+            slower_ns=2 * SECOND,
+            limit=1,
+            checks_names=True,
         )
     ]
     assert " ".join(done.out.splitlines()[1].split()) == (

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import patch
 
 import jsonschema
 import pytest
@@ -13,10 +14,12 @@ from stackd.api.control.cluster_file import PlanLabelsRequest
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.sources import APPROVE_SOURCE, PUT_SOURCE, ApproveSourceRequest, PutSourceRequest
 from stackd.base.errors import StackdError
+from stackd.base.levels import OLDEST_LEVEL
 from stackd.engine.admit import inputs
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Node
 from stackd.engine.state.values import Role, UserRole
+from stackd.engine.state.view import View
 from stackd.manager.sources.commit import SourceCommit
 from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
@@ -333,6 +336,18 @@ def test_drift_names_the_command_that_undoes_it():
         await cluster.run(inputs.UpdateCluster, history_limit=9)
         hints = {problem.subject: problem.next for problem in cluster_file_problems(cluster.view)}
         assert "`stackd sync cluster` undoes it" in hints["settings.history"]
+
+    play_managed(story)
+
+
+def test_keeping_requests_follows_the_file_and_its_default_passes_beside_an_older_manager():
+    async def story(cluster):
+        for line, keeps in (("keep_requests: false", False), ("", True)):
+            await cluster.declare(f"settings: {{ingress: {{access_log: true, {line}}}}}")
+            assert cluster.view.cluster.ingress.keep_requests is keeps
+        with patch.object(View, "supports", lambda _view, level: level <= OLDEST_LEVEL):
+            await cluster.declare("settings: {ingress: {header_limit: 64k}}")
+        assert cluster.view.cluster.ingress.header_limit == 64 << 10
 
     play_managed(story)
 
