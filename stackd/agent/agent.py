@@ -34,6 +34,7 @@ from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.agent.tasks.status_reporter import StatusReporter
 from stackd.agent.tasks.task_set import TaskSet
+from stackd.agent.usage.recorder import HistoryRecorder
 from stackd.agent.volume_copy.copier import VolumeCopier
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.agent.volumes.paused_tasks import PausedTasks
@@ -272,8 +273,18 @@ class Agent:
         )
         group.create_task(paused_tasks.run(), name="paused tasks")
         builds = BuildRequests(self._executor, self._host.builds, group) if self._host.builds is not None else None
-        queries = QueryHandlers(self._executor, tasks, self._networking.mesh, builds, self._networking.ingress)
+        recorder = self._start_recorder(tasks, group)
+        queries = QueryHandlers(self._executor, tasks, self._networking.mesh, builds, self._networking.ingress, recorder)
         return RequestTargets(self._executor, tasks, queries, NodeLogs(tasks, self._archive), backups, self._host.cache)
+
+    def _start_recorder(self, tasks: TaskSet, group: asyncio.TaskGroup) -> HistoryRecorder | None:
+        if self._host.history is None:
+            return None
+        recorder = HistoryRecorder(
+            self._host.history, tasks, self._networking.ingress, lambda: self._executor.data_directories, self._clock
+        )
+        group.create_task(recorder.run(), name="history")
+        return recorder
 
     async def _start_upkeep(self, tasks: TaskSet, group: asyncio.TaskGroup) -> None:
         """Start the loops that look after the host with or without a leader."""

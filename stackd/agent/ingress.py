@@ -31,7 +31,7 @@ from stackd.ingress.hung_sessions import Peer
 from stackd.ingress.reconciler import IngressReconciler
 from stackd.ingress.requests.keeper import RequestKeeper
 from stackd.ingress.requests.records import RequestFilter
-from stackd.ingress.traffic import TrafficReport
+from stackd.ingress.traffic import Counts, TrafficReport
 from stackd.net.kernel import namespaces, sock_diag
 
 
@@ -96,6 +96,10 @@ class IngressNode:
         are none.
         """
         return self._proxy.traffic.take() if self._proxy is not None else None
+
+    def take_route_counts(self) -> dict[str, Counts]:
+        """Return the counts of each route since the previous call, for the node's history."""
+        return self._proxy.traffic.take_for_history() if self._proxy is not None else {}
 
     def add_features(self, description: NodeDescription) -> NodeDescription:
         """Add the ingress feature to the node description if the node supports overlay networks, which the proxy needs."""

@@ -17,6 +17,7 @@ from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.api.agent.images import COLLECTS_IMAGES_FEATURE
 from stackd.api.agent.layers import KEEPS_LAYERS_FEATURE, LOOKS_ON_REQUEST_FEATURE
+from stackd.api.agent.usage_history import KEEPS_HISTORY_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.programs import is_installed
 from stackd.base import previous_release
@@ -102,6 +103,7 @@ class NodeDescriber:
             return None
         self.is_stale = False
         features = [*description.features, *SPEC_FEATURES.values(), *previous_release.NODE_FEATURES]
+        features.append(KEEPS_HISTORY_FEATURE)
         if self._has_backup_cache and is_installed():
             features.append(BACKUP_FEATURE)
         if self._executor.storage is not None:

@@ -11,6 +11,7 @@ from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.offline.mode import OfflineSettings
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.mounted_files import MountedFiles
+from stackd.agent.usage.history import NodeHistory
 from stackd.api.agent.messages import (
     Goodbye,
     NodeConfig,
@@ -44,6 +45,7 @@ class HostOptions(NamedTuple):
     """The directory that keeps the failed and slow requests of the node's proxy."""
     log_archive: Path | None = None
     """The directory that keeps the logs of removed tasks."""
+    history: NodeHistory | None = None
     contents: Path | None = None
     """The directory with the archives of pushed images, which is measured on a filling disk."""
     offline: OfflineSettings | None = None

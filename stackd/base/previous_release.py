@@ -17,6 +17,7 @@ CODE: tuple[str, ...] = (
     "stackd.agent.tasks.added_volumes:AddedVolumes._is_settled_by_previous_release",
     "stackd.agent.tasks.added_volumes:AddedVolumes._unnamed_source",
     "stackd.agent.layers.watcher:LayerWatcher.predecessor_of",
+    "stackd.manager.control.usage_history:UsageHistoryHandlers.last_hour",
 )
 """The modules and functions that serve only the step from 2.0. They stay in the layers whose records they need."""
 

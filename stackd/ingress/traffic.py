@@ -86,6 +86,7 @@ class TrafficMeter:
         self._lock = threading.Lock()
         self._previous: tuple[Mapping[str, Counts], ServerCounts, ServerCounts] | None = None
         self._routes: dict[str, Counts] = {}
+        self._for_history: dict[str, Counts] = {}
         self._tasks: dict[TaskId, Counts] = {}
         self._failed: dict[TaskId, Counts] = {}
         self._previous_compared: Mapping[CanaryBackend, ServerCounts] = {}
@@ -114,6 +115,7 @@ class TrafficMeter:
             for id in routes.keys() & names.keys():
                 if any(new := _increase(old_routes.get(id, ()), routes[id])):
                     self._routes[names[id]] = add_counts(self._routes.get(names[id], ()), new)
+                    self._for_history[names[id]] = add_counts(self._for_history.get(names[id], ()), new)
             _add_by_task(self._tasks, old_servers, servers)
             _add_by_task(self._failed, old_failed, failed)
 
@@ -126,6 +128,12 @@ class TrafficMeter:
             for backend in readings.keys() & previous.keys():
                 _add_by_task(self._compared, previous[backend], readings[backend])
             return bool(self._compared)
+
+    def take_for_history(self) -> dict[str, Counts]:
+        """Return and reset a second copy of the routes' counts, which doesn't depend on a leader."""
+        with self._lock:
+            routes, self._for_history = self._for_history, {}
+        return routes
 
     def take(self) -> TrafficReport | None:
         """Return the request counts that have accumulated since the last call and reset them, or return None if there

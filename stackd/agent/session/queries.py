@@ -15,6 +15,7 @@ from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.usage.host import measure_host
+from stackd.agent.usage.recorder import HistoryRecorder
 from stackd.agent.usage.sampler import UsageSampler
 from stackd.agent.volumes.changed_files import ImageComparer
 from stackd.agent.volumes.data_paths import ImageReader, find_files
@@ -45,6 +46,7 @@ from stackd.api.agent.messages import (
     LOCAL_IMAGES,
     LOOK_AT_TASKS,
     NETWORK_STATUS,
+    NODE_HISTORY,
     PREFETCH,
     RELEASE_LAYERS,
     SEND_PROBES,
@@ -57,6 +59,7 @@ from stackd.api.agent.query import QueryRequest, QueryResponse, query_handlers
 from stackd.api.agent.requests import KeptRequestsReport, KeptRequestsRequest
 from stackd.api.agent.swarm_migration import SwarmMigrationRequest, SwarmMigrationResponse
 from stackd.api.agent.usage import HostUsageReport, HostUsageRequest, UsageReport, UsageRequest
+from stackd.api.agent.usage_history import NodeHistoryReport, NodeHistoryRequest
 from stackd.base.errors import StackdError
 from stackd.net.probes.new_host import send_probe
 from stackd.spec.stack import ContainerSpec
@@ -77,6 +80,7 @@ class QueryHandlers:
         mesh: RoutingMeshNode,
         builds: BuildRequests | None = None,
         ingress: IngressNode | None = None,
+        recorder: HistoryRecorder | None = None,
     ) -> None:
         self._ingress = ingress
         self._builds = builds
@@ -85,7 +89,8 @@ class QueryHandlers:
         self._mesh = mesh
         self._images = ImageReader(executor.images)
         self._comparer = ImageComparer(executor.images)
-        self._usage = UsageSampler()
+        self._recorder = recorder
+        self._usage = UsageSampler() if recorder is None else recorder.sampler
         self._handlers = query_handlers(QueryHandlers)
 
     async def answer(self, request: QueryRequest) -> QueryResponse:
@@ -95,6 +100,12 @@ class QueryHandlers:
     @USAGE.handler
     async def usage(self, _request: UsageRequest) -> UsageReport:
         return await self._usage.report(self._tasks.statuses().values())
+
+    @NODE_HISTORY.handler
+    async def history(self, request: NodeHistoryRequest) -> NodeHistoryReport:
+        if self._recorder is None:
+            return NodeHistoryReport(error="it keeps no history")
+        return await self._recorder.history.answer(request.query)
 
     @HOST_USAGE.handler
     async def host_usage(self, _request: HostUsageRequest) -> HostUsageReport:

@@ -1,1 +1,1 @@
-"""Measurement of the resources that this node's tasks use."""
+"""Measurement of the resources that this node's tasks use, and the node's history."""

@@ -1,11 +1,11 @@
-"""Measures all of a node's running tasks in one pass over /proc and their cgroups. It runs only when a manager asks."""
+"""Measures all of a node's running tasks in one pass over /proc and their cgroups."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -30,9 +30,15 @@ class _Memory(NamedTuple):
 
 
 class UsageSampler:
-    """Answers a manager's requests for the CPU, memory and network usage of this node's tasks."""
+    """Measures the CPU, memory and network usage of this node's tasks. `on_report` gets every measurement, whoever asked."""
 
-    def __init__(self, proc: Path = PROC, cgroup_root: str = "/sys/fs/cgroup") -> None:
+    def __init__(
+        self,
+        proc: Path = PROC,
+        cgroup_root: str = "/sys/fs/cgroup",
+        on_report: Callable[[UsageReport], None] = lambda _report: None,
+    ) -> None:
+        self._on_report = on_report
         self._proc = proc
         self._cgroup_root = cgroup_root
         self._memory: dict[Path, _Memory] = {}
@@ -47,7 +53,9 @@ class UsageSampler:
             except Exception:  # an unexpected format of a kernel file must not end the session
                 log.exception("failed to measure tasks")
                 counters = ()
-        return UsageReport(at_ns=time.monotonic_ns(), tasks=counters)
+        report = UsageReport(at_ns=time.monotonic_ns(), tasks=counters)
+        self._on_report(report)
+        return report
 
     def sample(self, tasks: Sequence[TaskStatus]) -> tuple[TaskCounters, ...]:
         """Return the resource usage of those tasks whose processes are on this host. Blocks on I/O."""

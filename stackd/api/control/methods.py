@@ -36,6 +36,7 @@ from stackd.api.control.sources import SOURCE_METHODS
 from stackd.api.control.stats import STATS_METHODS
 from stackd.api.control.swarm_migration import SWARM_METHODS
 from stackd.api.control.urls import URL_METHODS
+from stackd.api.control.usage_history import USAGE_HISTORY_METHODS
 from stackd.api.control.volumes import VOLUME_METHODS
 from stackd.api.control.why import WHY_METHODS
 
@@ -71,6 +72,7 @@ METHODS = (
     *BUILDER_METHODS,
     *BUILD_LOG_METHODS,
     *STATS_METHODS,
+    *USAGE_HISTORY_METHODS,
     *DASHBOARD_METHODS,
     *SIGN_IN_METHODS,
     *BACKUP_METHODS,

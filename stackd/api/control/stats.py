@@ -38,7 +38,7 @@ class UnmeasuredTask(View, frozen=True, kw_only=True):
 
 class ServiceUsage(View, frozen=True, kw_only=True):
     """The resource usage of a service's running tasks. `memory_limit_bytes` is the sum of their limits, or 0 if any task has no
-    limit. `restarts` counts the task restarts that the leader has seen in the last hour.
+    limit. `restarts` counts the task restarts of the last hour, or is None if they are unknown.
     """
 
     service: str
@@ -80,7 +80,7 @@ class UsagePoint(View, frozen=True, kw_only=True):
 
 
 class StatsHistory(Message, frozen=True, kw_only=True):
-    """Resource usage over time, oldest first. It goes back no further than the election of the current leader."""
+    """Resource usage over time, oldest first. Only the dashboard of the previous release asks for it."""
 
     points: tuple[UsagePoint, ...]
 

@@ -25,10 +25,10 @@ def service_metrics(view: View, monitor: UsageMonitor) -> list[Metric]:
     received = CounterMetricFamily("stackd_service_network_receive_bytes", "Bytes that a service received.", labels=_LABELS)
     sent = CounterMetricFamily("stackd_service_network_transmit_bytes", "Bytes that a service sent.", labels=_LABELS)
     restarts = CounterMetricFamily("stackd_service_restarts", "Tasks that the restart policy has replaced.", labels=_LABELS)
-    for service_id, history in monitor.services.items():
+    for service_id, totals in monitor.services.items():
         if (service := view.services.get(service_id)) is None or service.one_off is not None:
             continue
-        labels, totals = (service.stack, service.name), history.totals
+        labels = (service.stack, service.name)
         restarts.add_metric(labels, totals.restarts)
         if totals.memory_bytes is not None:
             cpu.add_metric(labels, totals.cpu_seconds)

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any
 
 from stackd.agent.disk_usage import measure_disks
+from stackd.agent.usage.history import NodeHistory
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye
 from stackd.api.cluster import CHECK_MEMBERSHIP, CLUSTER_METHODS, EPOCH
 from stackd.api.content import CONTENT_METHODS, FREE_CONTENTS, HOLD_CONTENTS
@@ -286,6 +287,7 @@ async def run_manager(
     clock: SteadyClock,
     controls: ControlFactory,
     carrier: ContentFetcher,
+    history: NodeHistory,
 ) -> AsyncIterator[ManagerRole]:
     """Run a manager inside the `with` block. `carrier` downloads blobs to this node. Raises StackdError if startup fails."""
     copy = CaCopy(home.path)
@@ -348,6 +350,8 @@ async def run_manager(
             probe=liveness.answers,
             dashboard=lambda: dashboard_url(controls.options, home.identity.advertise, dashboard_origins(manager.writer.view)),
         )
+        history.add_records((*manager.writer.view.releases.values(), *manager.writer.view.events.values()))
+        manager.writer.listen(lambda changes: history.add_records(changes.puts))
         contents: ContentReplicator = ContentReplicator(
             carrier,
             manager.writer,

@@ -20,6 +20,7 @@ from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.api_socket import FilesWithApiSocket, TaskApiSocket
 from stackd.agent.tasks.mounted_files import FetchedFiles
 from stackd.agent.tasks.state_store import FileTaskStateStore
+from stackd.agent.usage.history import NodeHistory
 from stackd.api.agent.messages import FromAgent, FromManager, Goodbye, NodeConfig
 from stackd.api.rpc.stream import Stream
 from stackd.api.transport.addresses import ManagerAddress
@@ -80,6 +81,7 @@ class NodeRuntime:
         self.agent: Agent | None = None
         self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
         """Downloads large files that are stored outside Raft, such as image archives, from the managers to this node."""
+        self.history = NodeHistory(data_dir.history, clock)
         self.api_socket = TaskApiSocket(data_dir.path)
         self.executor: Executor | None = None
         """The component that runs this node's tasks, with or without Docker, or None while the node is in no cluster."""
@@ -186,6 +188,7 @@ class NodeRuntime:
                     kept_requests=self._data_dir.path / "requests",
                     proxy_sockets=sockets,
                     log_archive=self._data_dir.task_logs,
+                    history=self.history,
                     contents=self._data_dir.contents,
                     exclusion=self._data_dir.exclusion,
                     builds=self._data_dir.builds,
@@ -212,6 +215,7 @@ class NodeRuntime:
         self.agent = self.membership = self.executor = None
         self.welcomed.clear()
         self._data_dir.reset()
+        self.history = NodeHistory(self._data_dir.history, self._clock)
 
     def _hook_secret(self, source: str) -> str:
         return self.agent.hook_secret(source) if self.agent is not None else ""

@@ -279,7 +279,9 @@ class Supervisor:
             address, advertised = ManagerAddress.parse(identity.listen), ManagerAddress.parse(identity.advertise)
             network = ManagerNetwork(membership.credentials, membership.manager_client, address, advertised)
         controls = ControlFactory(self.options, self.runtime.wait_idle, self._stop_daemon, self._metrics)
-        async with run_manager(self.data_dir, keys, network, self.clock, controls, self.runtime.contents) as role:
+        async with run_manager(
+            self.data_dir, keys, network, self.clock, controls, self.runtime.contents, self.runtime.history
+        ) as role:
             yield role
 
     def _non_manager_router(self, why: Refused, node_id: str = "") -> RpcRouter:

@@ -174,7 +174,7 @@ class DataDir:
 
     def reset(self) -> None:
         """Delete the node's identity and all cluster data. Its tasks must already be gone."""
-        for directory in (self.path / TLS, self.contents, self.files, self.cache, self.task_logs, self.builds):
+        for directory in (self.path / TLS, self.contents, self.files, self.cache, self.task_logs, self.builds, self.history):
             shutil.rmtree(directory, ignore_errors=True)
         self.offline_state.unlink(missing_ok=True)
         self.credentials = None
@@ -220,6 +220,11 @@ class DataDir:
     def builds(self) -> Path:
         """Return the directory with the contexts that this node builds images from."""
         return self.path / "builds"
+
+    @property
+    def history(self) -> Path:
+        """Return the directory with the last thirty days of usage, requests and events."""
+        return self.path / "history"
 
     @property
     def task_logs(self) -> Path:

@@ -34,6 +34,7 @@ from stackd.manager.control.stacks import StackHandlers
 from stackd.manager.control.stats import StatsHandlers
 from stackd.manager.control.status import StatusHandlers
 from stackd.manager.control.swarm_migration import SwarmMigrationHandlers
+from stackd.manager.control.usage_history import UsageHistoryHandlers
 from stackd.manager.control.webhooks import WebhookHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.interfaces import BlobSealer, OffLoop
@@ -61,6 +62,7 @@ from stackd.manager.sources.handlers.hotfixes import HotfixHandlers
 from stackd.manager.sources.handlers.plans import PlanHandlers
 from stackd.manager.sources.handlers.sources import SourceHandlers
 from stackd.manager.sources.plans.planner import SourcePlanner
+from stackd.manager.usage.history import HistoryCollector
 from stackd.manager.usage.monitor import UsageMonitor
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.volumes.backup_handlers import BackupHandlers
@@ -127,6 +129,7 @@ class Control(DaemonHandlers):
             LogHandlers(writer, session_of),
             RequestHandlers(view, session_of),
             StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
+            UsageHistoryHandlers(writer, HistoryCollector(writer, session_of)),
             DeployHandlers(writer, sealer, off_loop, tags, surveyor, accept_uploads, paths),
             revisions,
             ReleaseHandlers(writer, revisions),

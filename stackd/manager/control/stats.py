@@ -3,39 +3,44 @@
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
 
 from stackd.api.control.stats import (
     HOST_STATS,
     STATS,
-    STATS_HISTORY,
     HostStatsList,
     ServiceUsage,
     Stats,
-    StatsHistory,
-    StatsHistoryRequest,
     StatsRequest,
     TaskStats,
     UnmeasuredTask,
-    UsagePoint,
 )
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import handles
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, TaskId
-from stackd.base.time import SECOND
+from stackd.base.time import HOUR, SECOND, Instant
 from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.values import Role
 from stackd.manager.core.lookup import find_service, node_name
 from stackd.manager.core.writer import Writer
-from stackd.manager.usage.history import TaskSample
+from stackd.manager.usage.history import Question
 from stackd.manager.usage.monitor import UsageMonitor, running_tasks
+from stackd.manager.usage.totals import TaskSample
 from stackd.manager.views.services.tasks import task_name
+from stackd.usage_history.combine import combine_series
+from stackd.usage_history.rows import Kind, Series
+from stackd.usage_history.selection import Selection
+
+RESTARTS_TIMEOUT_SECONDS = 2.0
+"""A manager that hangs holds up a measurement for this long. The others have counted the same restarts."""
 
 
 class StatsHandlers:
-    """RPC handlers for `stackd stats` and the dashboard's plots."""
+    """RPC handlers for `stackd stats` and the dashboard's nodes."""
 
     def __init__(self, writer: Writer, monitor: UsageMonitor) -> None:
         self._writer = writer
@@ -59,8 +64,23 @@ class StatsHandlers:
             else:
                 samples.update((one, found[one]) for one in found if (task := view.tasks.get(one)) and task.node_id == node_id)
 
-        await asyncio.gather(*map(measure, {task.node_id for _, tasks in wanted.values() for task in tasks}))
-        return Stats(items=tuple(self._usage(service, tasks, samples, errors) for service, tasks in wanted.values()))
+        nodes = {task.node_id for _, tasks in wanted.values() for task in tasks}
+        restarts, _ = await asyncio.gather(self._recent_restarts(), asyncio.gather(*map(measure, nodes)))
+        items = []
+        for service, tasks in wanted.values():
+            count = None if restarts is None else restarts.get(Series(Kind.RESTARTS, service.stack, service.name), 0)
+            items.append(replace(self._usage(service, tasks, samples, errors), restarts=count))
+        return Stats(items=tuple(items))
+
+    async def _recent_restarts(self) -> dict[Series, int] | None:
+        """Return the restarts of the last hour, or None if no manager's history can be read."""
+        now = self._writer.now
+        question = Question(Instant(now - HOUR), now, Selection(kinds=(Kind.RESTARTS,)))
+        managers = (node for node in self._writer.view.nodes.values() if node.role is Role.MANAGER)
+        extracts = (await self._monitor.history.collect(question, managers, RESTARTS_TIMEOUT_SECONDS)).extracts
+        if not extracts:
+            return None
+        return {series: count for series, steps in combine_series(extracts.values()).items() for (count,) in steps.values()}
 
     def _usage(
         self, service: Service, tasks: Sequence[Task], samples: Mapping[TaskId, TaskSample], errors: Mapping[NodeId, str]
@@ -75,35 +95,17 @@ class StatsHandlers:
                 unmeasured.append(UnmeasuredTask(id=task.id, task=name, node=node, error=errors.get(task.node_id, "")))
             else:
                 measured.append(_task_stats(name, node, sample, limits[-1] or status.description.resources.memory_bytes))
-        history = self._monitor.services.get(service.id)
         return ServiceUsage(
             service=service.name,
             stack=service.stack,
             tasks=tuple(measured),
             unmeasured=tuple(unmeasured),
             memory_limit_bytes=sum(limits) if all(limits) else 0,
-            restarts=history.recent_restarts if history is not None else 0,
         )
 
     @handles(HOST_STATS)
     async def hosts(self, request: Empty, caller: Caller) -> HostStatsList:
         return HostStatsList(items=await self._monitor.hosts.current())
-
-    @handles(STATS_HISTORY)
-    async def history(self, request: StatsHistoryRequest, caller: Caller) -> StatsHistory:
-        services = [one.id for one in self._writer.view.services_of_stack(request.stack) if request.service in ("", one.name)]
-        points = (
-            UsagePoint(
-                age_seconds=(self._writer.now - at) // SECOND,
-                cpu_percent=_known(100 * point.cpus),
-                memory_bytes=_known(point.memory_bytes),
-                received_bytes_per_second=_known(point.received),
-                sent_bytes_per_second=_known(point.sent),
-                restarts=round(point.restarts),
-            )
-            for at, point in self._monitor.history(services)
-        )
-        return StatsHistory(points=tuple(points))
 
 
 def _is_finished_command(service: Service) -> bool:
@@ -124,7 +126,3 @@ def _task_stats(task: str, node: str, sample: TaskSample, memory_limit: int) -> 
         written_bytes=now.written_bytes,
         threads=now.threads,
     )
-
-
-def _known(value: float) -> float | None:
-    return None if math.isnan(value) else round(value, 1)

@@ -1,1 +1,1 @@
-"""The resource usage of services and hosts, which the leader collects from the nodes and keeps in memory."""
+"""The resource usage of services and hosts, which the leader collects from the nodes."""

@@ -1,100 +1,132 @@
-"""The resource usage of one service over time. Pure."""
+"""Collects the history of a period from the nodes, and says which of them it lacks."""
 
 from __future__ import annotations
 
-import math
-from array import array
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+import asyncio
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from stackd.api.agent.usage import TaskCounters
-from stackd.base.time import SECOND
+from stackd.api.agent.messages import NODE_HISTORY
+from stackd.api.agent.usage_history import NodeHistoryReport, NodeHistoryRequest
+from stackd.api.control.usage_history import MissingNode
+from stackd.base.errors import StackdError
+from stackd.base.formatting import format_short_duration, format_time
+from stackd.base.ids import NodeId
+from stackd.base.time import DAY, MINUTE, Instant
+from stackd.engine.state.model import Node
+from stackd.engine.state.view import View
+from stackd.manager.core.lookup import node_name
+from stackd.manager.core.writer import Writer
+from stackd.manager.dispatcher.session import SessionLookup
+from stackd.usage_history.extract import Extract, HistoryQuery
+from stackd.usage_history.periods import Period
+from stackd.usage_history.selection import Selection
 
-UNKNOWN = math.nan
+KEPT = 30 * DAY
+TIMEOUT_SECONDS = 10.0
 
+MAX_ROWS = 50_000
+"""The most rows that all nodes together send for one answer. Beyond that, the answer gets fewer points."""
+_MIN_ROWS_OF_NODE = 5_000
 
-class Point(NamedTuple):
-    """A service's usage during one interval. `cpus` is the number of busy CPUs, and network traffic is in bytes per second."""
-
-    cpus: float = 0.0
-    memory_bytes: float = 0.0
-    received: float = 0.0
-    sent: float = 0.0
-    restarts: float = 0.0
-
-
-_WIDTH = len(Point._fields)
-
-
-class TaskSample(NamedTuple):
-    """A task's resource usage counters, and their values from `seconds` earlier if those are known."""
-
-    now: TaskCounters
-    before: TaskCounters | None
-    seconds: float
-
-
-@dataclass(slots=True)
-class Totals:
-    """A service's usage since the leader first saw it, including tasks that have ended. `memory_bytes` is the latest value, or
-    None if no running task could be measured.
-    """
-
-    cpu_seconds: float = 0.0
-    received_bytes: int = 0
-    sent_bytes: int = 0
-    restarts: int = 0
-    memory_bytes: int | None = None
+_TOLERATED_MINUTES = 2
+"""A node that has recorded this much less than a period, as after a restart of its daemon, doesn't count as missing."""
 
 
-class ServiceHistory:
-    """A service's resource usage over time: its `totals`, and one data point for each recent polling interval."""
+class Question(NamedTuple):
+    """What a caller wants to know. `since` is before `until`, and both are within the last thirty days."""
 
-    def __init__(self) -> None:
-        self.totals = Totals()
-        self._values = array("f")  # an hour takes 5 KB, where tuples would take ten times that
-        self._recorded_restarts = 0
-
-    def record(self, samples: Sequence[TaskSample], *, has_tasks: bool, keep: int) -> None:
-        """Add a data point to a service's resource usage history from the `samples` of one polling interval, and keep only the
-        last `keep` points.
-        """
-        totals = self.totals
-        cpus = received = sent = 0.0
-        for now, before, seconds in samples:
-            if before is None:
-                continue
-            # A counter goes down when a process or an interface goes away.
-            cpu_seconds = max(0, now.cpu_ns - before.cpu_ns) / SECOND
-            more_in = max(0, now.received_bytes - before.received_bytes)
-            more_out = max(0, now.sent_bytes - before.sent_bytes)
-            totals.cpu_seconds += cpu_seconds
-            totals.received_bytes += more_in
-            totals.sent_bytes += more_out
-            cpus += cpu_seconds / seconds
-            received += more_in / seconds
-            sent += more_out / seconds
-        if has_tasks and all(sample.before is None for sample in samples):
-            cpus = received = sent = UNKNOWN
-        totals.memory_bytes = sum(sample.now.memory_bytes for sample in samples) if samples or not has_tasks else None
-        memory = UNKNOWN if totals.memory_bytes is None else totals.memory_bytes
-        self._values.extend(Point(cpus, memory, received, sent, totals.restarts - self._recorded_restarts))
-        self._recorded_restarts = totals.restarts
-        del self._values[: -keep * _WIDTH]
-
-    @property
-    def recent_restarts(self) -> int:
-        """Return how often the service's tasks have restarted since the start of its retained resource usage history."""
-        return round(sum(self._values[_WIDTH - 1 :: _WIDTH])) + self.totals.restarts - self._recorded_restarts
-
-    def newest_first(self) -> Iterator[Point]:
-        return (Point(*self._values[end - _WIDTH : end]) for end in range(len(self._values), 0, -_WIDTH))
+    since: Instant
+    until: Instant
+    selection: Selection
+    points: int = 0
+    totals: bool = False
+    marks: bool = False
 
 
-def add_points(points: Iterable[Point]) -> Point:
-    """Return the sum of several services' resource usage in one interval. A value is unknown only if it is unknown for every
-    service.
-    """
-    known = ([value for value in values if not math.isnan(value)] for values in zip(*points, strict=True))
-    return Point(*(sum(values) if values else UNKNOWN for values in known))
+class Collected(NamedTuple):
+    period: Period
+    extracts: Mapping[NodeId, Extract]
+    missing: tuple[MissingNode, ...]
+
+
+class HistoryCollector:
+    def __init__(self, writer: Writer, session_of: SessionLookup) -> None:
+        self._writer = writer
+        self._session_of = session_of
+
+    async def collect(self, question: Question, nodes: Iterable[Node], seconds: float = TIMEOUT_SECONDS) -> Collected:
+        """Ask `nodes`, again with longer steps for as long as one of them needs that. Each has `seconds` to answer."""
+        asked = {node.id: node for node in nodes}
+        max_rows = max(_MIN_ROWS_OF_NODE, MAX_ROWS // max(1, len(asked)))
+        reports: dict[NodeId, NodeHistoryReport] = {}
+        points = question.points
+        finest = 1
+        while True:
+            period = Period.covering(question.since // MINUTE, question.until // MINUTE + 1, points, finest)
+            query = HistoryQuery(
+                period=period, selection=question.selection, totals=question.totals, marks=question.marks, max_rows=max_rows
+            )
+            answering = [node_id for node_id in asked if node_id not in reports or not reports[node_id].error]
+            answers = await asyncio.gather(*(self._ask(node_id, query, seconds) for node_id in answering))
+            reports.update(zip(answering, answers, strict=True))
+            resolution = max((report.resolution for report in answers), default=0)
+            series = max((report.found.too_many_series for report in answers), default=0)
+            if resolution > finest:
+                finest = resolution
+            elif series and points:
+                points = min(points // 2, max_rows // series)
+            else:
+                break
+        view, now = self._writer.view, self._writer.now
+        missing = [
+            MissingNode(node=node_name(view, node_id), reason=reason)
+            for node_id, report in reports.items()
+            if (reason := _lack(report, asked[node_id], period, now))
+        ]
+        missing += _removed_nodes(view, period)
+        extracts = {node_id: report.found for node_id, report in reports.items() if not report.error}
+        return Collected(period, extracts, tuple(sorted(missing, key=lambda one: one.node)))
+
+    async def _ask(self, node_id: NodeId, query: HistoryQuery, seconds: float) -> NodeHistoryReport:
+        status = self._writer.view.node_statuses.get(node_id)
+        try:
+            session = self._session_of(node_id)
+        except StackdError:
+            return NodeHistoryReport(error="it is not connected")
+        if status is not None and not NODE_HISTORY.is_supported(status.description.features):
+            return NodeHistoryReport(error="its version of stackd keeps no history")
+        try:
+            return await session.queries.ask(NODE_HISTORY, NodeHistoryRequest(query=query), seconds)
+        except StackdError:
+            return NodeHistoryReport(error="it does not respond")
+
+
+def _lack(report: NodeHistoryReport, node: Node, period: Period, now: Instant) -> str:
+    """Return why a node's history of a period is missing, wholly or in part, or ""."""
+    if node.created_at >= period.end * MINUTE:
+        return ""
+    if report.error:
+        return report.error
+    reasons = []
+    expected = min(period.end, now // MINUTE) - max(period.start, node.created_at // MINUTE)
+    if (unrecorded := expected - report.found.recorded) > _TOLERATED_MINUTES:
+        reasons.append(f"it has no record of {_minutes_text(unrecorded)} of this period")
+    if report.found.is_damaged:
+        reasons.append("one of its history files is damaged")
+    if report.write_error:
+        reasons.append(f"it can't write its history ({report.write_error})")
+    return ", and ".join(reasons)
+
+
+def _minutes_text(minutes: int) -> str:
+    days, rest = divmod(minutes, 24 * 60)
+    return f"{days}d{rest // 60}h" if days else format_short_duration(60 * minutes).removesuffix("0s")
+
+
+def _removed_nodes(view: View, period: Period) -> Iterator[MissingNode]:
+    """Yield the nodes that have taken their history of a period with them, as far as the events tell."""
+    events = (*(entry.event for entry in view.audit_entries.values()), *view.events.values())
+    removals = (event for event in events if event.kind in ("node.left", "node.removed") and event.at > period.start * MINUTE)
+    for event in {event.subject: event for event in removals}.values():
+        yield MissingNode(node=event.subject, reason=f"it left the cluster at {format_time(event.at)}")

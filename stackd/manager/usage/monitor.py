@@ -1,17 +1,16 @@
-"""Collects the resource usage of all tasks on the leader. Nothing is replicated, so a new leader starts with no history."""
+"""Collects the resource usage of all tasks on the leader. Nothing is replicated, so a new leader starts its totals at zero."""
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict, deque
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from itertools import zip_longest
 
 from stackd.api.agent.messages import USAGE
 from stackd.api.agent.usage import TaskCounters, UsageReport, UsageRequest
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId, ServiceId, TaskId
-from stackd.base.time import HOUR, SECOND, Instant
+from stackd.base.time import SECOND, Instant
 from stackd.engine.state.model import Event, Task
 from stackd.engine.state.store import Changes
 from stackd.engine.state.task_state import TaskState
@@ -19,11 +18,11 @@ from stackd.engine.state.view import View
 from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.dispatcher.session import SessionLookup
-from stackd.manager.usage.history import Point, ServiceHistory, TaskSample, add_points
+from stackd.manager.usage.history import HistoryCollector
 from stackd.manager.usage.hosts import HostUsage
+from stackd.manager.usage.totals import TaskSample, Totals
 
 INTERVAL_SECONDS = 15
-HISTORY_POINTS = HOUR // SECOND // INTERVAL_SECONDS
 
 MEASURE_SECONDS = 1.0
 """Time between the two samples of a measurement that a user has asked for."""
@@ -42,17 +41,18 @@ class UsageMonitor:
     """Polls the nodes every INTERVAL_SECONDS. `services` has the usage of each service that existed at the last poll."""
 
     def __init__(self, writer: Writer, session_of: SessionLookup) -> None:
-        self.services: defaultdict[ServiceId, ServiceHistory] = defaultdict(ServiceHistory)
+        self.services: defaultdict[ServiceId, Totals] = defaultdict(Totals)
         self.hosts = HostUsage(writer, session_of)
+        self.history = HistoryCollector(writer, session_of)
         self.controller = Controller("usage", self.poll, interval_seconds=INTERVAL_SECONDS, delay_seconds=MEASURE_SECONDS)
         self._writer = writer
         self._session_of = session_of
-        self._times: deque[Instant] = deque(maxlen=HISTORY_POINTS)
+        self._polled_at: Instant | None = None
         self._reports: dict[NodeId, UsageReport] = {}
         writer.listen(self._count_restarts)
 
     async def poll(self) -> None:
-        """Poll the nodes for their tasks' resource usage, and add a data point to the history of every service."""
+        """Poll the nodes for their tasks' resource usage, and add it to the totals of every service."""
         view = self._writer.view
         samples: defaultdict[ServiceId, list[TaskSample]] = defaultdict(list)
 
@@ -78,12 +78,10 @@ class UsageMonitor:
             for node in list(view.nodes.values()):
                 group.create_task(poll_isolated(node.id))
                 await asyncio.sleep(0)  # a large cluster's tasks are counted a node at a time
-        self._times.append(now := self._writer.now)
-        while now - self._times[0] > HOUR:
-            self._times.popleft()
+        self._polled_at = self._writer.now
         for service in view.services.values():
             own = samples.get(service.id)
-            self.services[service.id].record(own or (), has_tasks=own is not None, keep=len(self._times))
+            self.services[service.id].record(own or (), has_tasks=own is not None)
         for service_id in [one for one in self.services if one not in view.services]:
             del self.services[service_id]
         self._reports = {node_id: report for node_id, report in self._reports.items() if node_id in view.nodes}
@@ -95,13 +93,6 @@ class UsageMonitor:
         second = await self._query(node_id)
         return {sample.now.id: sample for sample in _samples(second, first)}
 
-    def history(self, services: Iterable[ServiceId]) -> list[tuple[Instant, Point]]:
-        """Return the total resource usage of these services at each poll since the oldest of them was created, oldest first."""
-        columns = zip_longest(*(self.services[one].newest_first() for one in services if one in self.services))
-        return [(at, add_points(filter(None, points))) for at, points in zip(reversed(self._times), columns, strict=False)][
-            ::-1
-        ]
-
     async def _query(self, node_id: NodeId) -> UsageReport:
         return await self._session_of(node_id).queries.ask(USAGE, UsageRequest())
 
@@ -110,7 +101,7 @@ class UsageMonitor:
         only serves as the baseline for the next.
         """
         status = self._writer.view.statuses.get(sample.now.id)
-        if sample.before is None and self._times and status is not None and status.running_at >= self._times[-1]:
+        if sample.before is None and self._polled_at and status is not None and status.running_at >= self._polled_at:
             return TaskSample(sample.now, TaskCounters(id=sample.now.id), INTERVAL_SECONDS)
         return sample
 
@@ -119,7 +110,7 @@ class UsageMonitor:
             if isinstance(row, Event) and row.kind == "task.restarted":
                 service = self._writer.view.service_named(row.subject.rpartition(".")[0])
                 if service is not None:
-                    self.services[service.id].totals.restarts += 1
+                    self.services[service.id].restarts += 1
 
 
 def _samples(report: UsageReport, earlier: UsageReport | None) -> Iterator[TaskSample]:

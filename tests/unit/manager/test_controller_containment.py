@@ -181,4 +181,4 @@ def test_usage_of_the_other_nodes_is_recorded(monkeypatch):
     monkeypatch.setattr(leader.monitor.controller, "_faults", FaultLog())
     break_for(monkeypatch, UsageNode, "ask", lambda node, *_: node.id == "node1")
     leader.poll()
-    assert [point.memory_bytes for point in leader.points()] == [1000]
+    assert leader.metrics()["memory_bytes"] == 1000

@@ -61,6 +61,7 @@ VIEWER = """
     Control: NamesRoot PreviewDataRollback DataRollback Rehearsal
     Control: PreviewRollback PlanSource PlanNodeLoss PlanAnyLoss Releases PreviewStackRollback PreviewStackDataRollback
     Control: LastPicture CreateSignIn SignIns RevokeSignIns Drift HostStats
+    Control: UsageHistory
     Cluster: Info Quorum
 """
 DEPLOYER = f"""{VIEWER}
@@ -79,7 +80,7 @@ LIMITED = """
     Control: Events Services Watch Tasks Inspect InspectConfig Logs Why Urls BuildOutput SourceWaits Plan Snapshots
     Control: BuildLogs ReadBuildLog Deployment Variables ImageLabels Applications
     Control: LastPicture CreateSignIn SignIns RevokeSignIns
-    Control: Picture ReadDocker WriteDocker Stats StatsHistory
+    Control: Picture ReadDocker WriteDocker Stats StatsHistory UsageHistory
     Control: Requests
     Control: SyncStacks RetryCommit BuildOrders RebuildImages PushBuild FailBuild FailCheckedBuild
     Control: Apply Sync CommitResult Scale Update Pause SetStopped Rollback RemoveService RemoveStack PlanAction RunAction

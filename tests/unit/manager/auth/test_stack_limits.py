@@ -30,6 +30,7 @@ from stackd.api.control.objects import (
 )
 from stackd.api.control.requests import REQUESTS, RequestSearch
 from stackd.api.control.urls import URLS, UrlsRequest
+from stackd.api.control.usage_history import USAGE_HISTORY, UsageHistoryRequest
 from stackd.api.control.volumes import RELEASE_VOLUME, REMOVE_VOLUME, VOLUMES, ReleaseVolumeRequest, RemoveVolumeRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Caller, Empty, Streaming
@@ -137,6 +138,7 @@ def requests_about(scene: Scene, stack: str) -> list[tuple[Any, Any]]:
         *((REQUESTS, RequestSearch(names=(name,))) for name in (stack, service.name, task.id)),
         (stats.STATS, stats.StatsRequest(services=(service.name,))),
         (stats.STATS_HISTORY, stats.StatsHistoryRequest(stack=stack)),
+        (USAGE_HISTORY, UsageHistoryRequest(since=Instant(0), stack=stack)),
         *((method, runs.RunRequest(name=service.name)) for method in (runs.START_RUN, runs.STOP_RUN)),
         (INSPECT_CONFIG, control.NameRequest(name=manual)),
         (control.PLAN, control.PlanRequest(stacks=(a_stack(stack),), files=("x.yaml",))),

@@ -4,10 +4,10 @@ import pytest
 
 from stackd.api.control.stats import StatsRequest
 from stackd.base.errors import NotFound
+from stackd.base.time import HOUR, MINUTE
 from stackd.daemon.listeners.service_metrics import service_metrics
 from stackd.engine.admit.inputs import StartOneOff
 from stackd.engine.state.task_state import TaskState
-from stackd.manager.usage.monitor import HISTORY_POINTS
 from tests.support.builders.engine import TEST_USER, a_spec, settings
 from tests.support.simulator.loop import run
 from tests.unit.manager.usage.monitor_support import Leader
@@ -18,12 +18,8 @@ def leader():
     return Leader()
 
 
-def test_first_usage_poll_is_a_baseline_and_later_polls_give_rates(leader):
+def test_first_usage_poll_is_a_baseline_and_later_polls_add_to_the_totals(leader):
     leader.poll(2)
-    assert [(one.age_seconds, one.cpu_percent, one.memory_bytes, one.sent_bytes_per_second) for one in leader.points()] == [
-        (15, None, 2000, None),
-        (0, 100, 2000, 20),
-    ]
     assert leader.metrics() == {
         "cpu_seconds_total": 15,
         "memory_bytes": 2000,
@@ -40,32 +36,32 @@ def test_usage_counters_keep_growing_across_a_task_restart_and_the_restart_is_co
     cluster.settle()
     for changes in cluster.history[seen:]:
         leader.listener(changes)
+        leader.minutes.add_records(changes.puts, cluster.now)
     leader.poll()
-    assert (leader.metrics()["cpu_seconds_total"] >= 30, leader.points()[-1].restarts) == (True, 1)
+    assert leader.metrics()["cpu_seconds_total"] >= 30
     assert run(leader.handlers.stats(StatsRequest(), None)).items[0].restarts == 1
-    leader.poll(HISTORY_POINTS)
-    assert (len(leader.points()), leader.metrics()["restarts_total"]) == (HISTORY_POINTS, 1)
+    cluster.now += HOUR + MINUTE
+    assert leader.metrics()["restarts_total"] == 1
     assert run(leader.handlers.stats(StatsRequest(), None)).items[0].restarts == 0
 
 
-def test_unresponsive_nodes_leave_a_gap_in_the_usage_history_instead_of_zeros(leader):
+def test_unresponsive_nodes_leave_a_gap_in_the_metrics_instead_of_zeros(leader):
     leader.poll()
     leader.away = {"node1", "node2"}
     leader.poll()
     assert leader.metrics() == {"restarts_total": 0}
+    assert run(leader.handlers.stats(StatsRequest(), None)).items[0].restarts is None
     leader.away = set()
     leader.poll()
-    assert [(one.cpu_percent, one.memory_bytes) for one in leader.points()[1:]] == [(None, None), (100, 2000)]
     assert leader.metrics()["cpu_seconds_total"] == 30
 
 
-def test_stack_usage_history_sums_services_of_different_ages_and_forgets_removed_ones(leader):
+def test_totals_of_removed_services_are_forgotten(leader):
     leader.poll()
     leader.cluster.deploy(("web", a_spec(), settings(2)), ("db", a_spec(), settings()))
     leader.cluster.settle()
     leader.poll()
-    assert [one.memory_bytes for one in leader.points()] == [2000, 3000]
-    assert [one.memory_bytes for one in leader.points("shop_db")] == [1000]
+    assert sorted(totals.memory_bytes for totals in leader.monitor.services.values()) == [1000, 2000]
     leader.cluster.run(wanted=settings(2))
     leader.cluster.settle()
     leader.poll()
