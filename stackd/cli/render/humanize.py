@@ -15,6 +15,9 @@ SHORT_ID = 12
 _MINUTE = 60
 _HOUR = 60 * _MINUTE
 _DAY = 24 * _HOUR
+_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
+_STEP = 1024
+_TEN = 10
 
 
 def parse_instant(text: str | None) -> Instant:
@@ -63,6 +66,14 @@ def format_expiry(at: str | None, now: Instant) -> str:
         return ""
     left = (parse_instant(at) - now) / SECOND
     return f"valid for {human_duration(left).lower()}" if left > 0 else f"expired {ago(at, now)}"
+
+
+def size_text(size: float) -> str:
+    """Format a size in binary units, such as `1.5 MiB` or `20 MiB`."""
+    step = 0
+    while size >= _STEP and step < len(_UNITS) - 1:
+        size, step = size / _STEP, step + 1
+    return f"{size:.0f} {_UNITS[step]}" if not step or size >= _TEN else f"{size:.1f} {_UNITS[step]}"
 
 
 def count(number: int, noun: str) -> str:

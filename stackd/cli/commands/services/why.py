@@ -13,8 +13,10 @@ from stackd.api.rpc.method import Empty
 from stackd.api.views import ProblemView, StatusView
 from stackd.base.errors import StackdError
 from stackd.base.time import Instant
+from stackd.cli.commands.services.why_at import explain_moment, format_moment
 from stackd.cli.core.invocation import Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
+from stackd.cli.core.time_options import SINCE, PastTime, time_range
 from stackd.cli.core.width import wrap
 from stackd.cli.render.formats import document, list_document, table
 from stackd.cli.render.humanize import SHORT_ID, ago, count
@@ -29,19 +31,30 @@ json` includes all nodes.
 """
 
 
-@click.command(epilog=example("stackd why shop", "stackd why shop_web.3", "stackd why shop_web -o json"))
+@click.command(
+    epilog=example("stackd why shop", "stackd why shop_web.3", "stackd why shop_web --at 03:00", "stackd why shop_web -o json")
+)
 @click.argument("name", metavar="SERVICE|TASK", shell_complete=complete_target)
+@click.option("--at", type=SINCE, help="Sum up the time around 03:00 (UTC), 2h ago or 2026-05-01T03:00:00+02:00.")
 @output_option("table", "json")
 @host_option
 @pass_invocation
-def why(invocation: Invocation, name: str) -> None:
+def why(invocation: Invocation, name: str, at: PastTime | None) -> None:
     """Explain the state of a stack, service or task.
 
     For a pending task, shows why each node was rejected and the smallest change that would let it run. For other tasks, shows
     why they were started, restarted, moved or replaced.
 
     Problems are shown with all their remedies. You can also name a source or a node that has a problem.
+
+    With --at, shows what changed and failed at least 15 minutes before and after a time in the last 30 days: releases, events,
+    restarts, usage, and slow and failed requests.
     """
+    if at is not None:
+        with invocation.daemon() as daemon:
+            moment = explain_moment(daemon, name, time_range(at, None, invocation.now())[0])
+        click.echo(document("Moment", moment) if invocation.as_json else format_moment(moment))
+        return
     with invocation.daemon() as daemon:
         status = daemon.call(STATUS, Empty())
         try:

@@ -13,21 +13,21 @@ import msgspec
 from stackd.api.control.stats import ServiceUsage, TaskStats, UnmeasuredTask
 from stackd.api.views import API_VERSION
 from stackd.base.errors import StackdError
+from stackd.cli.commands.tasks.stats_history import POINTS, fetch_history, format_history, missing_warnings, sort_services
 from stackd.cli.commands.tasks.usage import collect_usage
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import example, host_option, output_option
 from stackd.cli.core.output import raw_stream
 from stackd.cli.core.reconnect import stream_with_reconnect
-from stackd.cli.render.formats import json_line, list_document, table
+from stackd.cli.core.time_options import SINCE, PastTime, time_range
+from stackd.cli.render.formats import document, json_line, list_document, table
+from stackd.cli.render.humanize import size_text
 from stackd.cli.targets import Needs, complete_target, resolving
 
 PAUSE_SECONDS = 1.0
 """Time between the measurements of --watch, each of which takes another second."""
 
 _USAGE_HEADERS = ("CPU", "MEMORY", "LIMIT", "RECEIVED", "SENT", "READ", "WRITTEN", "THREADS")
-_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
-_STEP = 1024
-_TEN = 10
 _CLEAR_SCREEN = "\x1b[H\x1b[J"
 
 _Errors = Mapping[UnmeasuredTask, StackdError]
@@ -35,8 +35,8 @@ _Errors = Mapping[UnmeasuredTask, StackdError]
 
 class ServiceStats(msgspec.Struct, frozen=True, kw_only=True):
     """The total resource usage of a service. `running` counts its running tasks, and `tasks` those that could be measured.
-    `memory_limit_bytes` is 0 if a task has no limit. `restarts` counts the task restarts of the last hour, or is None if the
-    leader's version doesn't count them.
+    `memory_limit_bytes` is 0 if a task has no limit. `restarts` counts the task restarts of the last hour, or is None if they
+    are unknown.
     """
 
     service: str
@@ -55,16 +55,32 @@ class ServiceStats(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @click.command(
-    "stats", epilog=example("stackd stats", "stackd stats --watch --sort cpu", "stackd stats shop_web shop_db -o json")
+    "stats",
+    epilog=example(
+        "stackd stats",
+        "stackd stats --watch --sort cpu",
+        "stackd stats shop_web shop_db -o json",
+        "stackd stats --since 7d",
+        "stackd stats shop_web --since 02:30 --until 03:30",
+    ),
 )
 @click.argument("names", nargs=-1, metavar="[STACK|SERVICE]...", shell_complete=complete_target)
 @click.option("-w", "--watch", is_flag=True, help="Refresh every two seconds, until interrupted.")
 @click.option("--sort", type=click.Choice(("memory", "cpu")), help="Show the largest first (default for services: memory).")
+@click.option("--since", type=SINCE, help="Show the history since a time: 12h, 7d, 02:30 (UTC) or 2026-05-01T12:00:00Z.")
+@click.option("--until", type=SINCE, help="With --since, end the history at a time.")
 @output_option("table", "json")
 @host_option
 @resolving(Needs.SERVICES, "names")
 @pass_invocation
-def stats(invocation: Invocation, names: tuple[str, ...], watch: bool, sort: str | None) -> None:
+def stats(
+    invocation: Invocation,
+    names: tuple[str, ...],
+    watch: bool,
+    sort: str | None,
+    since: PastTime | None,
+    until: PastTime | None,
+) -> None:
     """Show the resource usage of services and their tasks.
 
     Without names, shows the sums for each service, largest first, with its restarts in the last hour. With names, shows each
@@ -72,7 +88,17 @@ def stats(invocation: Invocation, names: tuple[str, ...], watch: bool, sort: str
 
     CPU is measured for one second, and 100% is one CPU. Network and disk figures are totals since the tasks started. With
     --watch, JSON output has one line per refresh.
+
+    With --since, shows up to 30 days of services, routes and disks, including removed ones. With names or as JSON, it also
+    shows them step by step. CPU and MEMORY are then the means of all tasks together, and TASK PEAK is the most of one task.
     """
+    if since is not None and watch:
+        raise click.UsageError("--watch shows the present, so it can't be combined with --since")
+    if since is not None:
+        _show_history(invocation, names, time_range(since, until, invocation.now()), sort)
+        return
+    if until is not None:
+        raise click.UsageError("--until needs --since")
     with invocation.daemon() as daemon:
         if watch:
             for services, errors in stream_with_reconnect(lambda: _measurements(daemon, names), known=False):
@@ -85,6 +111,15 @@ def stats(invocation: Invocation, names: tuple[str, ...], watch: bool, sort: str
         click.echo(warning, err=True)
     if errors and not any(service.tasks for service in services):
         raise next(iter(errors.values()))
+
+
+def _show_history(invocation: Invocation, names: Sequence[str], period: tuple[int, int], sort: str | None) -> None:
+    with invocation.daemon() as daemon:
+        history = fetch_history(daemon, names, *period, points=POINTS if names or invocation.as_json else 0)
+    history = sort_services(history, sort)
+    click.echo(document("UsageHistory", history) if invocation.as_json else format_history(history))
+    for warning in missing_warnings(history.missing):
+        click.echo(f"warning: {warning}", err=True)
 
 
 def _measurements(daemon: Daemon, names: Sequence[str]) -> Iterator[tuple[Sequence[ServiceUsage], _Errors]]:
@@ -162,11 +197,3 @@ def _cells(row: TaskStats | ServiceStats) -> Sequence[str]:
         return (row.task, row.node, *usage)
     count = str(row.tasks) if row.tasks == row.running else f"{row.tasks} of {row.running}"
     return (row.service, count, *usage, "-" if row.restarts is None else str(row.restarts))
-
-
-def size_text(size: float) -> str:
-    """Format a size in binary units, such as `1.5 MiB` or `20 MiB`."""
-    step = 0
-    while size >= _STEP and step < len(_UNITS) - 1:
-        size, step = size / _STEP, step + 1
-    return f"{size:.0f} {_UNITS[step]}" if not step or size >= _TEN else f"{size:.1f} {_UNITS[step]}"

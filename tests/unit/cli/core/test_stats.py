@@ -10,8 +10,8 @@ import pytest
 from stackd.api.control.stats import STATS, ServiceUsage, Stats, TaskStats, UnmeasuredTask
 from stackd.base.errors import NotFound
 from stackd.cli.commands.tasks import stats
-from stackd.cli.commands.tasks.stats import size_text
 from stackd.cli.commands.tasks.usage import parse_stats
+from stackd.cli.render.humanize import size_text
 
 
 def docker_stats(**more: Any) -> dict[str, Any]:
