@@ -60,14 +60,23 @@ def decode_frames(data: bytes) -> Iterator[Frame | None]:
     offset = 0
     while 0 <= offset < len(data):
         try:
-            magic, length = _HEADER.unpack_from(data, offset)
-            start = offset + _HEADER.size
-            frame = _decode(zlib.decompress(data[start : start + length])) if magic == _MAGIC else None
-        except struct.error, zlib.error, msgspec.DecodeError:
-            frame = None
-        yield frame
-        is_whole = frame is not None and start + length <= len(data)
-        offset = start + length if is_whole else data.find(_MAGIC, offset + 1)
+            frame, offset = _decode_at(data, offset)
+        except ValueError, struct.error, zlib.error, msgspec.DecodeError:
+            offset = data.find(_MAGIC, offset + 1)
+            yield None
+        else:
+            yield frame
+
+
+def _decode_at(data: bytes, offset: int) -> tuple[Frame, int]:
+    """Return the frame that starts at `offset`, and its end."""
+    magic, length = _HEADER.unpack_from(data, offset)
+    start = offset + _HEADER.size
+    stream = zlib.decompressobj()
+    body = stream.decompress(data[start : start + length])
+    if magic != _MAGIC or not stream.eof or stream.unused_data or start + length > len(data):
+        raise ValueError("the frame's header doesn't fit its body")
+    return _decode(body), start + length
 
 
 def coarsen(frames: Iterable[Frame], resolution: int) -> list[Frame]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
@@ -51,6 +52,12 @@ class ResourceUsage:
 def proportional_memory(process: Path, _resident: int = 0) -> int:
     """Return the proportional set size (PSS) of a process in bytes."""
     return read_sizes(process / "smaps_rollup").get("Pss", 0)
+
+
+def process_age_ns(pid: int) -> int | None:
+    """Return the time since a process started, or None if it is gone."""
+    after_name = read_kernel_file(PROC / str(pid) / "stat").rpartition(")")[2].split()
+    return time.clock_gettime_ns(time.CLOCK_BOOTTIME) - int(after_name[19]) * _TICK_NS if after_name else None
 
 
 def is_idle(pid: int) -> bool:

@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from stackd.agent.disk_usage import measure_disks
+from stackd.agent.executor.proc_stats import process_age_ns
 from stackd.agent.ingress import IngressNode
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.usage.history import NodeHistory
 from stackd.agent.usage.minutes import TaskChange
 from stackd.agent.usage.sampler import UsageSampler
 from stackd.api.agent.usage import TaskCounters, UsageReport
-from stackd.base.ids import TaskId
 from stackd.base.time import MILLISECOND, SECOND, Clock, Instant
 from stackd.ingress.desired_state import IngressRoute
 from stackd.usage_history.rows import Disk, Kind, Series
@@ -44,7 +44,6 @@ class HistoryRecorder:
         self._directories = directories
         self._clock = clock
         self._previous: UsageReport | None = None
-        self._previous_at = Instant(0)
         self._is_measured = False
         self._sites: Sequence[IngressRoute] = ()
         self._routes: dict[str, Series] = {}
@@ -77,23 +76,25 @@ class HistoryRecorder:
         previous = self._previous
         if previous is not None and report.at_ns - previous.at_ns < _SHORTEST_INTERVAL:
             return
-        now = self._clock.now()
         if previous is not None:
-            services = self._changes(report, {counters.id: counters for counters in previous.tasks})
-            self.history.minutes.add_usage(now, services, (report.at_ns - previous.at_ns) / SECOND)
+            services = self._changes(previous, report)
+            self.history.minutes.add_usage(self._clock.now(), services, (report.at_ns - previous.at_ns) / SECOND)
         self._previous = report
-        self._previous_at = now
         self._is_measured = True
 
-    def _changes(self, report: UsageReport, earlier: Mapping[TaskId, TaskCounters]) -> dict[str, list[TaskChange]]:
-        """Pair the counters of each task with its earlier ones, by series. A task that has just started counts from zero."""
+    def _changes(self, previous: UsageReport, report: UsageReport) -> dict[str, list[TaskChange]]:
+        """Pair the counters of each task with its earlier ones, by series."""
+        earlier = {counters.id: counters for counters in previous.tasks}
         services = defaultdict(list)
         for counters in report.tasks:
             if (runner := self._tasks.runner(counters.id)) is None:
                 continue
             before = earlier.get(counters.id)
             if before is None:
-                before = TaskCounters(id=counters.id) if runner.status.running_at >= self._previous_at else counters
+                # A task that has just started counts from zero. The totals of an adopted container would be a false peak.
+                age_ns = process_age_ns(runner.status.pid)
+                is_new = age_ns is not None and age_ns <= report.at_ns - previous.at_ns + SECOND
+                before = TaskCounters(id=counters.id) if is_new else counters
             series = Series(Kind.USAGE, runner.assignment.stack, runner.assignment.service)
             services[series.key].append(TaskChange(before, counters))
         return services

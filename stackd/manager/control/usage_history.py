@@ -15,7 +15,7 @@ from stackd.base.formatting import format_time
 from stackd.base.time import HOUR, MINUTE, SECOND, Instant
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
-from stackd.manager.usage.history import KEPT, HistoryCollector, Question
+from stackd.manager.usage.history import KEPT, HistoryCollector, Question, removed_nodes
 from stackd.manager.views.usage_history import history_view
 from stackd.usage_history.marks import kept_release
 from stackd.usage_history.selection import Selection
@@ -33,6 +33,7 @@ class UsageHistoryHandlers:
         question = _question(request, caller, self._writer.now)
         collected = await self._collector.collect(question, self._writer.view.nodes.values())
         view, period = self._writer.view, collected.period
+        collected = collected._replace(missing=(*collected.missing, *removed_nodes(view, period)))
         # Older managers record no releases, and the state has the latest result of each.
         releases = [
             kept

@@ -84,20 +84,18 @@ class HistoryCollector:
             for node_id, report in reports.items()
             if (reason := _lack(report, asked[node_id], period, now))
         ]
-        missing += _removed_nodes(view, period)
         extracts = {node_id: report.found for node_id, report in reports.items() if not report.error}
         return Collected(period, extracts, tuple(sorted(missing, key=lambda one: one.node)))
 
     async def _ask(self, node_id: NodeId, query: HistoryQuery, seconds: float) -> NodeHistoryReport:
-        status = self._writer.view.node_statuses.get(node_id)
         try:
-            session = self._session_of(node_id)
+            queries = self._session_of(node_id).queries
         except StackdError:
             return NodeHistoryReport(error="it is not connected")
-        if status is not None and not NODE_HISTORY.is_supported(status.description.features):
+        if not queries.supports(NODE_HISTORY):
             return NodeHistoryReport(error="its version of stackd keeps no history")
         try:
-            return await session.queries.ask(NODE_HISTORY, NodeHistoryRequest(query=query), seconds)
+            return await queries.ask(NODE_HISTORY, NodeHistoryRequest(query=query), seconds)
         except StackdError:
             return NodeHistoryReport(error="it does not respond")
 
@@ -124,7 +122,7 @@ def _minutes_text(minutes: int) -> str:
     return f"{days}d{rest // 60}h" if days else format_short_duration(60 * minutes).removesuffix("0s")
 
 
-def _removed_nodes(view: View, period: Period) -> Iterator[MissingNode]:
+def removed_nodes(view: View, period: Period) -> Iterator[MissingNode]:
     """Yield the nodes that have taken their history of a period with them, as far as the events tell."""
     events = (*(entry.event for entry in view.audit_entries.values()), *view.events.values())
     removals = (event for event in events if event.kind in ("node.left", "node.removed") and event.at > period.start * MINUTE)

@@ -66,6 +66,7 @@ def assert_trouble_is_known(node):
     (service,), (route,) = found["services"], found["routes"]
     assert (service["stack"], service["summary"]["restarts"]) == ("shop", 1)
     assert service["summary"]["task_memory_peak_bytes"] > SPIKE_BYTES
+    assert service["summary"]["task_cpu_peak_percent"] > 0
     assert (route["route"], route["stack"], route["summary"]["errors"]) == ("shop.test", "shop", 1)
     assert route["summary"]["slow"] >= 1
 
@@ -85,7 +86,6 @@ def test_history_outlives_the_daemon_and_the_service():
         everything = history(node)
         assert ({disk["node"] for disk in everything["disks"]}, everything["missing"]) == ({node.name}, [])
         explained = run_cli(node, "why", "shop_web", "--at", "1m")
-        print(explained, run_cli(node, "stats", "--since", "1h"), run_cli(node, "stats", "--since", "1h", "shop"))  # DBG
         for words in ("Release 1 of shop", "shop_web restarted 1 time", "1 got a 5xx", "task.failed"):
             assert words in explained
 

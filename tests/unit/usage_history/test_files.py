@@ -48,7 +48,7 @@ def test_damage_at_any_byte_costs_at_most_its_frame():
         flipped = second[:position] + bytes([second[position] ^ 0x55]) + second[position + 1 :]
         for damaged in (flipped, second[: position + 1][:-1] or b"\0"):
             found = list(decode_frames(first + damaged + third))
-            assert found in (frames, [frames[0], None, frames[2]], [frames[0], frames[1], None, frames[2]]), position
+            assert found in (frames, [frames[0], None, frames[2]]), position
 
 
 @pytest.mark.parametrize("content", [b"", b"rubbish"])

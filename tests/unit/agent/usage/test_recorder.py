@@ -1,10 +1,12 @@
 """What a node records of its tasks, its routes and its manager's events."""
 
 import asyncio
+import os
 from types import SimpleNamespace
 
 import pytest
 
+from stackd.agent.executor.proc_stats import process_age_ns
 from stackd.agent.usage.history import NodeHistory
 from stackd.agent.usage.minutes import OpenMinutes
 from stackd.agent.usage.recorder import TICK, HistoryRecorder, route_series
@@ -27,6 +29,7 @@ class Node:
         self.time = START * MINUTE
         self.memory = 100
         self.samples = 0
+        self.task = "first"
         self.desired = SimpleNamespace(sites=(SITE,))
         self.counts = {}
         self.history = NodeHistory(directory, self)
@@ -41,11 +44,11 @@ class Node:
         return {}
 
     def runner(self, task_id):
-        return SimpleNamespace(assignment=SITE, status=SimpleNamespace(running_at=0))
+        return SimpleNamespace(assignment=SITE, status=SimpleNamespace(pid=1))
 
     def sample(self, tasks):
         self.samples += 1
-        return (TaskCounters(id="task", cpu_ns=self.time // 2, memory_bytes=self.memory),)
+        return (TaskCounters(id=self.task, cpu_ns=self.time // 2, memory_bytes=self.memory),)
 
     def take_route_counts(self):
         counts, self.counts = self.counts, {}
@@ -81,6 +84,23 @@ def test_the_recorder_measures_only_if_the_leader_has_not_asked(node):
 
     asyncio.run(main())
     assert node.samples == 4
+
+
+@pytest.mark.parametrize(("age", "is_counted"), [(3 * SECOND, True), (MINUTE, False), (None, False)])
+def test_only_a_process_that_has_just_started_counts_from_zero(node, monkeypatch, age, is_counted):
+    monkeypatch.setattr("stackd.agent.usage.recorder.process_age_ns", lambda _: age)
+
+    async def main():
+        for node.task in ("first", "second"):
+            await node.tick()
+
+    asyncio.run(main())
+    assert bool(Usage._make(node.history.minutes.frames()[-1].rows[WEB.key]).cpu_peak) == is_counted
+
+
+def test_the_age_of_a_process_is_read_from_the_kernel():
+    assert 0 < process_age_ns(os.getpid()) <= process_age_ns(1)
+    assert process_age_ns(0) is None
 
 
 def test_the_last_requests_of_a_removed_route_keep_their_stack(node):

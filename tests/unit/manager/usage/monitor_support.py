@@ -64,6 +64,9 @@ class Node:
         self.leader, self.id = leader, node_id
         self.queries = self
 
+    def supports(self, query):
+        return True
+
     async def ask(self, query, request, seconds=None):
         if self.id in self.leader.away:
             raise Unavailable("manager.node.silent", "the node does not respond")

@@ -32,8 +32,8 @@ class Leader:
         cluster = ToyCluster(nodes=2, checked=False)
         cluster.run(wanted=settings(2))
         cluster.settle()
-        for number in (1, 2):
-            cluster.describe_node(number, features=features)
+        self.cluster = cluster
+        self.features = features
         self.view = cluster.view
         self.first = cluster.now // MINUTE
         self.now = (self.first + 120) * MINUTE
@@ -62,6 +62,7 @@ class Leader:
 class Session:
     def __init__(self, leader, node_id):
         self.queries = self
+        self.supports = lambda query: query.is_supported(leader.features)
         self.now = lambda: leader.now
         self.history = NodeHistory(leader.directory / node_id, self)
 
@@ -113,6 +114,14 @@ def test_an_answer_says_what_it_lacks(leader):
     with max((leader.directory / "node2").glob("*.1")).open("ab") as file:
         file.write(b"rubbish")
     assert leader.missing() == {"host1": "it is not connected", "host2": "one of its history files is damaged"}
+
+
+def test_a_node_that_has_left_is_named_for_the_time_before(leader):
+    leader.record("node1")
+    leader.cluster.crash(2)
+    leader.cluster.remove_node(2)
+    assert leader.missing()["host2"].startswith("it left the cluster at ")
+    assert leader.ask(since=leader.now - HOUR).missing == ()
 
 
 def test_nodes_of_the_previous_release_are_named(tmp_path):
