@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import msgspec
+from msgspec.structs import replace
 
-from stackd.api.control.requests import REQUESTS, FoundRequests, RequestSearch, RequestView
+from stackd.api.control.requests import REQUESTS, FoundRequests, RequestSearch
 from stackd.api.control.usage_history import (
     USAGE_HISTORY,
     EventMark,
@@ -22,6 +23,7 @@ from stackd.api.views.base import rfc3339
 from stackd.base.control_characters import escape_line
 from stackd.base.errors import NotFound
 from stackd.base.time import DAY, MINUTE, SECOND, Instant
+from stackd.cli.commands.services.request_logs import describe_missing, format_requests
 from stackd.cli.commands.tasks.stats_history import (
     ROUTE_HEADERS,
     SERVICE_HEADERS,
@@ -102,8 +104,8 @@ def explain_moment(daemon: Daemon, name: str, at: int) -> Moment:
         services_before=before.services,
         routes=during.routes,
         routes_before=before.routes,
-        failed_requests=daemon.call(REQUESTS, msgspec.structs.replace(search, statuses=((500, 599),))),
-        slow_requests=daemon.call(REQUESTS, msgspec.structs.replace(search, slower_ns=SECOND)),
+        failed_requests=_find_requests(daemon, replace(search, statuses=((500, 599),))),
+        slow_requests=_find_requests(daemon, replace(search, slower_ns=SECOND)),
         missing=during.missing,
     )
 
@@ -120,11 +122,20 @@ def _resolve(daemon: Daemon, name: str, since: Instant, until: Instant) -> tuple
 
 def _day_before(daemon: Daemon, request: UsageHistoryRequest, end: Instant) -> UsageHistory:
     try:
-        return daemon.call(USAGE_HISTORY, msgspec.structs.replace(request, since=Instant(end - DAY), until=end, points=0))
+        return daemon.call(USAGE_HISTORY, replace(request, since=Instant(end - DAY), until=end, points=0))
     except NotFound as error:
         if error.code != "period.unknown":
             raise
         return UsageHistory(since="", until="", step_seconds=0)  # the period is the oldest that is kept
+
+
+def _find_requests(daemon: Daemon, search: RequestSearch) -> FoundRequests:
+    try:
+        return daemon.call(REQUESTS, search)
+    except NotFound as error:
+        if error.code != "service.unknown":
+            raise
+        return FoundRequests()  # it has been removed, and no request of it matches
 
 
 def summarize(history: UsageHistory) -> Iterator[str]:
@@ -198,39 +209,22 @@ def _figures(moment: Moment) -> Iterator[str]:
 
 
 def _requests(moment: Moment) -> Iterator[str]:
-    found = (moment.failed_requests, moment.slow_requests)
-    failed, slow = (one.items for one in found)
-    if requests := sorted((*failed, *(one for one in slow if one not in failed)), key=lambda request: request.at):
-        text = table(("TIME", "STATUS", "WAITED", "REQUEST", "TASK", "RELEASE", "REASON"), map(_request_cells, requests))
-        if any(one.has_more for one in found):
+    failed = moment.failed_requests.items
+    slow = (request for request in moment.slow_requests.items if request not in failed)
+    if requests := sorted((*failed, *slow), key=lambda request: request.at):
+        text = format_requests(requests)
+        if moment.failed_requests.has_more or moment.slow_requests.has_more:
             command = ("stackd", "logs", "--requests", moment.name, "--since", moment.since, "--until", moment.until)
             text += f"\nthere are earlier ones; see `{shlex.join(command)}`"
         yield text
-
-
-def _request_cells(request: RequestView) -> Sequence[str]:
-    return (
-        request.at[11:19],
-        str(request.status or "-"),
-        f"{request.wait_ms / 1000:.1f}s",
-        f"{request.method} {request.host}{request.path or ''}",
-        request.task or "-",
-        str(request.release or "-"),
-        request.reason,
-    )
 
 
 def _warnings(moment: Moment) -> Iterator[str]:
     yield from missing_warnings(moment.missing)
     if moment.events_left_out:
         yield "there were too many events to keep them all"
-    found = (moment.failed_requests, moment.slow_requests)
-    if moment.failed_requests.keeps == "none":
-        yield "the cluster is set to keep no requests"
-    yield from dict.fromkeys(
-        f"the requests of node {node.node} are missing: {node.reason}" for one in found for node in one.unread_nodes
-    )
-    yield from dict.fromkeys(gap.message for one in found for gap in one.gaps)
+    searches = (replace(found, has_more=False) for found in (moment.failed_requests, moment.slow_requests))
+    yield from dict.fromkeys(warning for found in searches for warning in describe_missing(found))
 
 
 def _release_text(release: ReleaseMark) -> str:

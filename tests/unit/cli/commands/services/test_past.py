@@ -17,6 +17,7 @@ from stackd.api.control.usage_history import (
     ServiceSeries,
     UsageHistory,
 )
+from stackd.base.errors import NotFound
 from stackd.cli.render.humanize import parse_instant
 
 
@@ -86,6 +87,15 @@ def test_stats_refuse_options_that_they_would_ignore(night, options):
     assert night("stats", *options.split()).code == night("stats", "--no-such-option").code
 
 
+def test_why_explains_a_removed_service_that_has_no_kept_requests(night):
+    def unknown(_):
+        raise NotFound("service.unknown", "no such service")
+
+    night.control.handlers[REQUESTS] = unknown
+    moment = json.loads(night("why", "old_api", "--at", "1h", "-o", "json").out)
+    assert (moment["kind"], moment["failed_requests"]["items"], len(moment["summary"])) == ("Moment", [], 5)
+
+
 def test_why_sums_up_the_time_around_a_moment(night):
     done = night("why", "old_api", "--at", "2026-05-01T05:00:00+02:00")
     lines = words(done.out)
@@ -98,10 +108,10 @@ def test_why_sums_up_the_time_around_a_moment(night):
         "A task of old_api reached 400 MiB at 03:01; the low was 50 MiB.",
         "Of 40 requests for api.test, 1 got a 5xx and 1 took over a second, most at 03:01.",
     ]
-    assert lines.count("03:01:00 502 1.5s GET api.test old_api.1 7") == 1
+    assert lines.count("2026-05-01 03:01:00 502 1.5s old_api.1 7 - GET api.test/(hidden)") == 1
     assert lines[-2:] == [
         "warning: the history of node host2 is incomplete: it is not connected",
-        "warning: the requests of node host2 are missing: it is down",
+        "warning: the requests of the entry node host2 are missing: it is down",
     ]
     asked = next(request for method, request in night.control.calls if method is USAGE_HISTORY and request.marks)
     assert (asked.stack, asked.since, asked.until) == ("old", parse_instant(at("02:40")), parse_instant(at("03:20")))
