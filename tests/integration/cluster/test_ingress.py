@@ -186,6 +186,9 @@ def test_ingress_proxy_applies_rules_from_stack_files_labels_and_settings_and_st
         ("node2", "office.test", 403),
         ("node2", "wrong.test", 503),
     }
+    assert "Keep requests" in run_cli(leader, "cluster", "update", "--no-keep-requests")
+    cluster.eventually(lambda: not list((cluster[1].data / "requests").rglob("*.jsonl")), "the requests are deleted")
+    run_cli(leader, "cluster", "update", "--keep-requests")
     run_cli(leader, "cluster", "update", "--middlewares", "off", "--trusted-proxy-rm", client, "--no-access-log")
     run_cli(leader, "stack", "rm", "guarded")
 

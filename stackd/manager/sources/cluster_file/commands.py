@@ -131,8 +131,6 @@ class EntryCommands:
             case "ingress":
                 fields = fields_for(inputs.IngressChanges, SETTINGS[name], value)
                 fields |= {"middlewares": _middlewares(value["middlewares"]), "trust": value["trusted_proxies"]}
-                if fields["keep_requests"] == self._cluster.ingress.keep_requests:
-                    del fields["keep_requests"]  # beside a 2.0 manager, a command that has it is refused
                 return {"ingress": inputs.IngressChanges(distrust=self._cluster.ingress.trusted_proxies, **fields)}
             case _:
                 return {SETTINGS[name].field or name: value}

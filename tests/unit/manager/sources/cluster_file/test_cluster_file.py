@@ -13,7 +13,7 @@ from ruamel.yaml import YAML
 from stackd.api.control.cluster_file import PlanLabelsRequest
 from stackd.api.control.revisions import ROLLBACK_REVISION, RollbackRevisionRequest
 from stackd.api.control.sources import APPROVE_SOURCE, PUT_SOURCE, ApproveSourceRequest, PutSourceRequest
-from stackd.base.errors import StackdError
+from stackd.base.errors import Forbidden, StackdError
 from stackd.base.levels import OLDEST_LEVEL
 from stackd.engine.admit import inputs
 from stackd.engine.outcome.revisions import latest_revision
@@ -340,13 +340,15 @@ def test_drift_names_the_command_that_undoes_it():
     play_managed(story)
 
 
-def test_keeping_requests_follows_the_file_and_its_default_passes_beside_an_older_manager():
+def test_keeping_requests_follows_the_file_and_cannot_end_beside_an_older_manager():
     async def story(cluster):
         for line, keeps in (("keep_requests: false", False), ("", True)):
             await cluster.declare(f"settings: {{ingress: {{access_log: true, {line}}}}}")
             assert cluster.view.cluster.ingress.keep_requests is keeps
         with patch.object(View, "supports", lambda _view, level: level <= OLDEST_LEVEL):
             await cluster.declare("settings: {ingress: {header_limit: 64k}}")
+            with pytest.raises(Forbidden, match="keep_requests needs a version"):
+                await cluster.declare("settings: {ingress: {keep_requests: false}}")
         assert cluster.view.cluster.ingress.header_limit == 64 << 10
 
     play_managed(story)
