@@ -37,7 +37,7 @@ IDLE_SECONDS = 3600.0
 
 
 class _Notes(msgspec.Struct, frozen=True):
-    """What the next daemon needs for the lines that wait in the pipe. `dropped` is the last count of the process `proxy`."""
+    """The state that the next daemon needs for the lines in the pipe. `dropped` is the last count of the process `proxy`."""
 
     owners: Owners = Owners()
     proxy: str = ""
@@ -73,7 +73,7 @@ class RequestKeeper:
         with self._lock:
             self._settings = desired.settings
             self._notes = msgspec.structs.replace(self._notes, owners=owners)
-        os.eventfd_write(self._wake, 1)
+        self._wake_thread()
 
     def attach(self, proxy_folder: Path) -> None:
         """Read the pipe of the proxy in this folder from now on. Raises OSError."""
@@ -83,7 +83,7 @@ class RequestKeeper:
         with self._lock:
             self._pipe = open_pipe(proxy_folder)
             self._read_pipe()
-        os.eventfd_write(self._wake, 1)
+        self._wake_thread()
 
     def detach(self) -> None:
         """Read what is left in the pipe, and close it."""
@@ -92,7 +92,7 @@ class RequestKeeper:
             if self._pipe is not None:
                 self._pipe.close()
             self._pipe = None
-        os.eventfd_write(self._wake, 1)
+        self._wake_thread()
 
     def count_dropped(self, proxy: str, dropped: int) -> None:
         """Take note of the number of lines that the process `proxy` has dropped since it started."""
@@ -106,7 +106,7 @@ class RequestKeeper:
             if not new and proxy == self._notes.proxy:
                 return
             self._notes = msgspec.structs.replace(self._notes, proxy=proxy, dropped=dropped, checked_at=now)
-        os.eventfd_write(self._wake, 1)
+        self._wake_thread()
 
     def search(self, wanted: RequestFilter) -> NodeRequests:
         """Return the newest requests that pass the filter. Raises OSError."""
@@ -127,10 +127,17 @@ class RequestKeeper:
         """End the thread. Further lines wait in the pipe for the next daemon."""
         if self._is_closed:
             return
-        self._is_closed = True
         self.detach()
+        with self._lock:
+            self._is_closed = True
+        os.eventfd_write(self._wake, 1)
         self._thread.join()
         os.close(self._wake)
+
+    def _wake_thread(self) -> None:
+        with self._lock:
+            if not self._is_closed:  # the descriptor's number may belong to another file by now
+                os.eventfd_write(self._wake, 1)
 
     def _run(self) -> None:
         while True:
