@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import select
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -15,6 +16,7 @@ from msgspec.structs import replace
 from stackd.base.time import MILLISECOND, Duration
 from stackd.ingress.desired_state import AuthService, IngressRoute
 from stackd.ingress.haproxy_runtime import HaproxyRuntime
+from stackd.ingress.requests.pipe import PIPE_BYTES, open_pipe
 from stackd.ingress.requests.records import PER_MINUTE, GapCause, KeptRequest, NodeRequests, RequestFilter, Selector
 from stackd.spec.routing.rules import ForwardAuth, Rules
 from tests.integration.ingress.connections_support import until
@@ -77,6 +79,16 @@ def test_failed_and_slow_requests_are_kept_with_their_task_and_without_query_or_
     assert (failed.stack, failed.task, failed.release, failed.client) == ("shop", "shop_web.1", 7, "127.0.0.9")
     assert not any(b"secret" in path.read_bytes() for path in (proxy.folder / "requests").rglob("*.jsonl"))
     assert (proxy.folder / "access.log").read_text() == ""
+
+
+def test_proxy_writes_no_line_for_a_quick_answer_of_a_task(proxy: ProxyUnderTest) -> None:
+    proxy.serve(shop())
+    proxy.stop_daemon()
+    send(proxy, "shop.test", "GET /", "POST /", "GET /status/404", "GET /status/500")
+
+    with open_pipe(proxy.folder) as pipe:
+        assert select.select([pipe], [], [], 30)[0]
+        assert [json.loads(line)["status"] for line in pipe.read(PIPE_BYTES).splitlines()] == [500]
 
 
 def test_each_failure_of_the_proxy_has_its_reason(proxy: ProxyUnderTest) -> None:
