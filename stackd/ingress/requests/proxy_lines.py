@@ -21,7 +21,7 @@ LOG_FORMAT = (
     '"refusal":"%[var(txn.refusal),json(utf8s)]",'
     '"method":"%[capture.req.method,json(utf8s)]","host":"%[var(txn.host),json(utf8s)]","path":"%[var(txn.path),json(utf8s)]"}'
 )
-"""What the visitor has chosen comes last, so that a line which is cut loses nothing else."""
+"""The texts that the visitor has chosen come last, so that a line which is cut loses nothing else."""
 
 MAX_LINE_BYTES = 2_048
 """Length at which HAProxy cuts a line for the pipe. Up to 4,096 bytes, the lines of two processes can't mix."""

@@ -1,4 +1,4 @@
-"""What an entry node stores about requests, and the filter with which a manager asks for them. No I/O."""
+"""The records that an entry node stores about requests, and the filter with which a manager asks for them. No I/O."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class KeptRequest(Record, tag="r"):
 
 
 class GapCause(enum.StrEnum):
-    """Why requests are missing."""
+    """The reason why requests are missing."""
 
     TOO_MANY = "too-many"
     NO_ROOM = "no-room"
