@@ -30,7 +30,7 @@ Steps = dict[int, Row]
 
 
 class HistoryQuery(Record):
-    """What the leader asks of each node. `max_rows` doesn't apply to a period with a single step."""
+    """The leader's query to each node. `max_rows` doesn't apply to a period with a single step."""
 
     period: Period
     selection: Selection

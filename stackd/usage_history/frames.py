@@ -33,7 +33,7 @@ class Cursor(Record):
 
 
 class Frame(Record):
-    """What a node has recorded for the interval that begins at `minute`, which counts from the epoch.
+    """A node's record of the interval that begins at `minute`, which counts from the epoch.
 
     `recorded` is the number of its minutes in which the daemon was measuring. `rows` has a row for each key of a series.
     """

@@ -25,7 +25,7 @@ class Kind(enum.StrEnum):
 
 
 class Series(NamedTuple):
-    """What a row describes. `name` is a route or a disk's path. `service` lists several, with commas, if they share a route."""
+    """The subject of a row. `name` is a route or a disk's path. `service` lists several, with commas, if they share a route."""
 
     kind: Kind
     stack: str = ""

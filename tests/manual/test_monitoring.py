@@ -19,7 +19,7 @@ def first_line_with(user, command, text):
 
 
 @pytest.mark.needs("jq")
-@PAGE.followed("Check the status", "Follow events")
+@PAGE.followed("Check the status", "Follow events", "Explain last night")
 def test_status_and_events_follow_the_cluster(tmp_path):
     with operator_of(tmp_path) as user:
         deploy_shop(user)
@@ -32,6 +32,11 @@ def test_status_and_events_follow_the_cluster(tmp_path):
         first_line_with(user, events.command(1), "shop_web")
         assert json.loads(first_line_with(user, events.command(2), "shop_web"))["seq"] > 0
         user.follow(events, 3)
+
+        past = PAGE["Explain last night"]
+        assert "shop_web from " in user.follow(past, 0)
+        assert "shop_web" in user.follow(past, 1)
+        user.follow(past, 2)
 
         user.type(f"stackd apply -f {user.write('blog.yaml', web_stack(command=['false']))} --detach")
         type_until(user, PAGE["Check the status"].command(), "false")

@@ -30,7 +30,7 @@ class _Memory(NamedTuple):
 
 
 class UsageSampler:
-    """Measures the CPU, memory and network usage of this node's tasks. `on_report` gets every measurement, whoever asked."""
+    """Measures the CPU, memory and network usage of this node's tasks. `on_report` gets every measurement."""
 
     def __init__(
         self,

@@ -34,7 +34,7 @@ _TOLERATED_MINUTES = 2
 
 
 class Question(NamedTuple):
-    """What a caller wants to know. `since` is before `until`, and both are within the last thirty days."""
+    """A caller's query. `since` is before `until`, and both are within the last thirty days."""
 
     since: Instant
     until: Instant

@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from stackd.api.control.usage_history import USAGE_HISTORY, UsageHistoryRequest
 from tests.integration.cluster.ingress_support import run_cli
 from tests.support.hosts.cluster import cluster_of
 
@@ -19,7 +20,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             os._exit(1)
         held = b"x" * {SPIKE_BYTES} if self.path == "/grow" else b""
         time.sleep(1.1 if self.path == "/slow" else 0)
-        self.send_response(200)
+        self.send_response(418 if self.path == "/last" else 200)
         self.end_headers()
 socketserver.TCPServer(("", 8000), Handler).serve_forever()
 """
@@ -50,11 +51,14 @@ def cause_trouble(node, entry):
     assert post(entry, "/grow") == "200"
     run_cli(node, "stats")  # the history takes every measurement, so this saves waiting for the next
     assert [post(entry, path) for path in ("/slow", "/crash")] == ["200", "502"]
-    node.eventually(lambda: sum(route["errors"] for route in node_traffic(node)), "the proxy's counts are recorded")
+    node.eventually(lambda: post(entry, "/last") == "418", "the next task answers")
 
+    def has_last_request():
+        with node.client() as client:
+            routes = client.call(USAGE_HISTORY, UsageHistoryRequest(since=0)).routes
+        return any(route.summary.client_errors for route in routes)
 
-def node_traffic(node):
-    return [route["summary"] for route in history(node)["routes"]]
+    node.eventually(has_last_request, "the proxy's counts are recorded")
 
 
 def history(node, *names):
@@ -67,7 +71,8 @@ def assert_trouble_is_known(node):
     assert (service["stack"], service["summary"]["restarts"]) == ("shop", 1)
     assert service["summary"]["task_memory_peak_bytes"] > SPIKE_BYTES
     assert service["summary"]["task_cpu_peak_percent"] > 0
-    assert (route["route"], route["stack"], route["summary"]["errors"]) == ("shop.test", "shop", 1)
+    assert (route["route"], route["stack"]) == ("shop.test", "shop")
+    assert route["summary"]["errors"] >= 1
     assert route["summary"]["slow"] >= 1
 
 
@@ -80,13 +85,13 @@ def test_history_outlives_the_daemon_and_the_service():
         run_cli(node, "stack", "rm", "--yes", "shop")
         node.stop()
         node.start()
-        node.eventually(lambda: node.cli("stats", "--since", "1h", "shop_web").code == 0, "the node has a session")
+        node.eventually(lambda: not node.waiting_for, "the node has a session")
 
         assert_trouble_is_known(node)
         everything = history(node)
         assert ({disk["node"] for disk in everything["disks"]}, everything["missing"]) == ({node.name}, [])
         explained = run_cli(node, "why", "shop_web", "--at", "1m")
-        for words in ("Release 1 of shop", "shop_web restarted 1 time", "1 got a 5xx", "task.failed"):
+        for words in ("Release 1 of shop", "shop_web restarted 1 time", "got a 5xx", "POST shop.test/crash", "task.failed"):
             assert words in explained
 
 

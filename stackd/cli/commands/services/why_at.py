@@ -54,7 +54,7 @@ _SPIKE_MIN_BYTES = 16 * 1024 * 1024
 
 
 class Moment(msgspec.Struct, frozen=True, kw_only=True):
-    """What happened to a stack or service from `since` to `until`, which is the time around `at`.
+    """The changes and failures of a stack or service from `since` to `until`, which is the time around `at`.
 
     `summary` has it in sentences. `release_before` is the last release in the day before the period, and the other `_before`
     fields cover that day too. The requests are the last of their kind.
@@ -104,8 +104,8 @@ def explain_moment(daemon: Daemon, name: str, at: int) -> Moment:
         services_before=before.services,
         routes=during.routes,
         routes_before=before.routes,
-        failed_requests=_find_requests(daemon, replace(search, statuses=((500, 599),))),
-        slow_requests=_find_requests(daemon, replace(search, slower_ns=SECOND)),
+        failed_requests=daemon.call(REQUESTS, replace(search, statuses=((500, 599),))),
+        slow_requests=daemon.call(REQUESTS, replace(search, slower_ns=SECOND)),
         missing=during.missing,
     )
 
@@ -127,15 +127,6 @@ def _day_before(daemon: Daemon, request: UsageHistoryRequest, end: Instant) -> U
         if error.code != "period.unknown":
             raise
         return UsageHistory(since="", until="", step_seconds=0)  # the period is the oldest that is kept
-
-
-def _find_requests(daemon: Daemon, search: RequestSearch) -> FoundRequests:
-    try:
-        return daemon.call(REQUESTS, search)
-    except NotFound as error:
-        if error.code != "service.unknown":
-            raise
-        return FoundRequests()  # it has been removed, and no request of it matches
 
 
 def summarize(history: UsageHistory) -> Iterator[str]:

@@ -17,7 +17,6 @@ from stackd.api.control.usage_history import (
     ServiceSeries,
     UsageHistory,
 )
-from stackd.base.errors import NotFound
 from stackd.cli.render.humanize import parse_instant
 
 
@@ -87,13 +86,9 @@ def test_stats_refuse_options_that_they_would_ignore(night, options):
     assert night("stats", *options.split()).code == night("stats", "--no-such-option").code
 
 
-def test_why_explains_a_removed_service_that_has_no_kept_requests(night):
-    def unknown(_):
-        raise NotFound("service.unknown", "no such service")
-
-    night.control.handlers[REQUESTS] = unknown
+def test_why_prints_one_json_document(night):
     moment = json.loads(night("why", "old_api", "--at", "1h", "-o", "json").out)
-    assert (moment["kind"], moment["failed_requests"]["items"], len(moment["summary"])) == ("Moment", [], 5)
+    assert (moment["kind"], moment["failed_requests"]["items"][0]["status"], len(moment["summary"])) == ("Moment", 502, 5)
 
 
 def test_why_sums_up_the_time_around_a_moment(night):
