@@ -22,8 +22,7 @@ _MERGE_AT = 32
 """The rows of a step are merged whenever there are this many, so that a month isn't in memory at once."""
 
 _KINDS = {kind.value: kind for kind in Kind}
-_TOTALS = {kind.value: Series(kind).key for kind in Kind if kind is not Kind.DISK}
-"""The keys of the totals, by the first letter of the keys that they add up."""
+_TOTALS: dict[Kind, str] = {kind: Series(kind).key for kind in Kind if kind is not Kind.DISK}
 
 Steps = dict[int, Row]
 """The rows of a series, by the minute at which each step begins."""
@@ -109,7 +108,12 @@ class _Rows:
     def end_step(self) -> None:
         groups: defaultdict[str, list[Row]] = defaultdict(list)
         for key, parts in self._parts.items():
-            groups[_TOTALS.get(key[0], key) if self._totals else key].append(over_time(_KINDS[key[0]], parts))
+            kind = _KINDS[key[0]]
+            group = groups[_TOTALS.get(kind, key) if self._totals else key]
+            if kind is Kind.USAGE:
+                group.append(over_time(kind, parts))
+            else:  # these merge alike over time and side by side, so once is enough
+                group += parts
         self._parts.clear()
         for key, rows in groups.items():
             kind = _KINDS[key[0]]

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from stackd.base.records import Record
 from stackd.base.time import Instant
 from stackd.base.truncation import truncate_middle
-from stackd.engine.state.model import Event, Release
+from stackd.engine.state.model import Event
+from stackd.engine.state.model.releases import Release
 
 TEXT_LENGTH = 300
 

@@ -6,7 +6,7 @@ A row is a tuple of integers that describes one series during one interval. Ever
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 Row = tuple[int, ...]
@@ -69,9 +69,6 @@ class Disk(NamedTuple):
     free_bytes: int
 
 
-_USAGE_OVER_TIME: tuple[Callable[[Row], int], ...] = (sum, min, max, sum, sum, sum, sum, max, max, max, max)
-
-
 def over_time(kind: Kind, rows: Sequence[Row]) -> Row:
     """Merge the rows that one series has for several intervals."""
     if len(rows) == 1:
@@ -79,15 +76,16 @@ def over_time(kind: Kind, rows: Sequence[Row]) -> Row:
     if kind is Kind.DISK:
         return max(rows)
     columns = zip(*rows, strict=True)
-    if kind is Kind.USAGE:
-        return tuple(merge(column) for merge, column in zip(_USAGE_OVER_TIME, columns, strict=True))
-    return tuple(map(sum, columns))
+    if kind is not Kind.USAGE:
+        return tuple(map(sum, columns))
+    minutes, first, last, cpu, memory, received, sent, *peaks = columns
+    return sum(minutes), min(first), max(last), sum(cpu), sum(memory), sum(received), sum(sent), *map(max, peaks)
 
 
 def side_by_side(kind: Kind, rows: Sequence[Row]) -> Row:
     """Add up the rows that several series, or the parts of one on several nodes, have for one interval."""
     if kind is Kind.USAGE and len(rows) > 1:
-        return _add_usage(list(map(Usage._make, rows)))
+        return _add_usage(rows)
     return over_time(kind, rows)
 
 
@@ -96,28 +94,30 @@ def across_nodes(kind: Kind, rows: Sequence[Row]) -> Row:
     return max(rows) if kind is Kind.RESTARTS else side_by_side(kind, rows)
 
 
-def _add_usage(parts: Sequence[Usage]) -> Row:
+def _add_usage(rows: Sequence[Row]) -> Row:
     """Add up usage, each part for as long as it lasted, so that a task that has moved to another node counts once."""
-    first = min(part.first for part in parts)
-    last = max(part.last for part in parts)
-    minutes = cpu = memory = received = sent = 0
-    for part in parts:
-        lasted = min(part.minutes, part.last - part.first + 1)  # a daemon that restarts records one minute twice
-        minutes += lasted
-        cpu += part.cpu * lasted // part.minutes
-        memory += part.memory * lasted // part.minutes
-        received += part.received * lasted // part.minutes
-        sent += part.sent * lasted // part.minutes
+    columns = zip(*map(_without_repeated_minutes, rows), strict=True)
+    minutes, first, last, cpu, memory, received, sent, cpu_peak, memory_peak, task_cpu_peak, task_memory_peak = columns
     return Usage(
-        minutes=min(minutes, last - first + 1),
-        first=first,
-        last=last,
-        cpu=cpu,
-        memory=memory,
-        received=received,
-        sent=sent,
-        cpu_peak=sum(part.cpu_peak for part in parts),
-        memory_peak=sum(part.memory_peak for part in parts),
-        task_cpu_peak=max(part.task_cpu_peak for part in parts),
-        task_memory_peak=max(part.task_memory_peak for part in parts),
+        minutes=min(sum(minutes), max(last) - min(first) + 1),
+        first=min(first),
+        last=max(last),
+        cpu=sum(cpu),
+        memory=sum(memory),
+        received=sum(received),
+        sent=sum(sent),
+        cpu_peak=sum(cpu_peak),
+        memory_peak=sum(memory_peak),
+        task_cpu_peak=max(task_cpu_peak),
+        task_memory_peak=max(task_memory_peak),
     )
+
+
+def _without_repeated_minutes(row: Row) -> Row:
+    """Scale usage down to the minutes that it spans. A daemon that restarts records one minute twice."""
+    minutes, first, last = row[:3]
+    if (span := last - first + 1) >= minutes:
+        return row
+    usage = Usage._make(row)
+    cpu, memory, received, sent = (total * span // minutes for total in (usage.cpu, usage.memory, usage.received, usage.sent))
+    return usage._replace(minutes=span, cpu=cpu, memory=memory, received=received, sent=sent)

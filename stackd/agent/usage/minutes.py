@@ -9,7 +9,8 @@ from typing import NamedTuple
 
 from stackd.api.agent.usage import TaskCounters
 from stackd.base.time import DAY, MINUTE, SECOND, Instant
-from stackd.engine.state.model import Event, Release
+from stackd.engine.state.model import Event
+from stackd.engine.state.model.releases import Release
 from stackd.usage_history.frames import MAX_EVENTS, Cursor, Frame
 from stackd.usage_history.marks import KeptEvent, KeptRelease, fold_events, kept_event, kept_release, limit_events
 from stackd.usage_history.rows import CPU_UNITS, Kind, Row, Series, Usage, over_time

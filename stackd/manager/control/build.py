@@ -129,7 +129,7 @@ class Control(DaemonHandlers):
             LogHandlers(writer, session_of),
             RequestHandlers(view, session_of),
             StatsHandlers(writer, usage or UsageMonitor(writer, session_of)),
-            UsageHistoryHandlers(writer, HistoryCollector(writer, session_of)),
+            UsageHistoryHandlers(writer, HistoryCollector(writer, session_of), off_loop),
             DeployHandlers(writer, sealer, off_loop, tags, surveyor, accept_uploads, paths),
             revisions,
             ReleaseHandlers(writer, revisions),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from datetime import datetime
 
 from stackd.api.control.stats import STATS_HISTORY, StatsHistory, StatsHistoryRequest, UsagePoint
@@ -13,6 +12,7 @@ from stackd.api.rpc.scope import present
 from stackd.base.errors import NotFound
 from stackd.base.formatting import format_time
 from stackd.base.time import HOUR, MINUTE, SECOND, Instant
+from stackd.manager.core.interfaces import OffLoop
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.usage.history import KEPT, HistoryCollector, Question, removed_nodes
@@ -24,7 +24,8 @@ from stackd.usage_history.selection import Selection
 class UsageHistoryHandlers:
     """RPC handlers for `stackd stats --since`, `stackd why --at` and the dashboard's plots."""
 
-    def __init__(self, writer: Writer, collector: HistoryCollector) -> None:
+    def __init__(self, writer: Writer, collector: HistoryCollector, off_loop: OffLoop) -> None:
+        self._off_loop = off_loop
         self._writer = writer
         self._collector = collector
 
@@ -43,7 +44,7 @@ class UsageHistoryHandlers:
             and question.selection.has_release(kept := kept_release(release))
         ]
         names = {node_id: node_name(view, node_id) for node_id in collected.extracts}
-        return await asyncio.to_thread(history_view, collected, names, releases)
+        return await self._off_loop(lambda: history_view(collected, names, releases))
 
     @handles(STATS_HISTORY)
     async def last_hour(self, request: StatsHistoryRequest, caller: Caller) -> StatsHistory:

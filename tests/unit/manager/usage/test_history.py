@@ -39,7 +39,7 @@ class Leader:
         self.now = (self.first + 120) * MINUTE
         self.directory = directory
         self.away = set()
-        self.handlers = UsageHistoryHandlers(self, collecting.HistoryCollector(self, self.session))
+        self.handlers = UsageHistoryHandlers(self, collecting.HistoryCollector(self, self.session), asyncio.to_thread)
 
     def session(self, node_id):
         if node_id in self.away:
