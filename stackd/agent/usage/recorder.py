@@ -24,6 +24,9 @@ log = logging.getLogger(__name__)
 TICK = 15 * SECOND
 """The interval of the recorder. Its ticks follow the clock, so that one comes just after the end of each minute."""
 
+_PATIENCE_TICKS = 2
+"""The leader pauses for one tick between its polls, so some ticks pass without one. Measuring is the largest cost."""
+
 _TICK_DELAY = 100 * MILLISECOND
 _SHORTEST_INTERVAL = 900 * MILLISECOND
 """The kernel counts CPU time in ticks, so that a shorter interval would show false peaks."""
@@ -44,7 +47,7 @@ class HistoryRecorder:
         self._directories = directories
         self._clock = clock
         self._previous: UsageReport | None = None
-        self._is_measured = False
+        self._ticks_unasked = _PATIENCE_TICKS
         self._sites: Sequence[IngressRoute] = ()
         self._routes: dict[str, Series] = {}
 
@@ -62,9 +65,11 @@ class HistoryRecorder:
             await self.history.store(is_final=True)
 
     async def tick(self) -> None:
-        if not self._is_measured:
+        if self._ticks_unasked >= _PATIENCE_TICKS:
             await self.sampler.report(self._tasks.statuses().values())
-        self._is_measured = False
+            self._ticks_unasked = _PATIENCE_TICKS  # its own measurement doesn't count
+        else:
+            self._ticks_unasked += 1
         middle = Instant(self._clock.now() - TICK // 2)
         self._record_traffic(middle)
         for disk in measure_disks(self._directories()):
@@ -80,7 +85,7 @@ class HistoryRecorder:
             services = self._changes(previous, report)
             self.history.minutes.add_usage(self._clock.now(), services, (report.at_ns - previous.at_ns) / SECOND)
         self._previous = report
-        self._is_measured = True
+        self._ticks_unasked = 0
 
     def _changes(self, previous: UsageReport, report: UsageReport) -> dict[str, list[TaskChange]]:
         """Pair the counters of each task with its earlier ones, by series."""

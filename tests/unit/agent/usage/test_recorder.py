@@ -81,9 +81,13 @@ def test_the_recorder_measures_only_if_the_leader_has_not_asked(node):
         for _ in range(4):
             await node.recorder.sampler.report([])
             await node.tick()
+        await node.tick()
+        assert node.samples == 4
+        for _ in range(3):
+            await node.tick()
+        assert node.samples == 7
 
     asyncio.run(main())
-    assert node.samples == 4
 
 
 @pytest.mark.parametrize(("age", "is_counted"), [(3 * SECOND, True), (MINUTE, False), (None, False)])
