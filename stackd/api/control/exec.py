@@ -5,6 +5,7 @@ stream and input is sent in separate unary calls, so any manager can forward bot
 from __future__ import annotations
 
 from stackd.api.rpc.method import Empty, Message, Streaming, Unary, methods_in
+from stackd.api.rpc.scope import CHECKED_BY_HANDLER, Scope, Targets
 from stackd.base.errors import Refused
 
 TERMINAL_SIZE_MAX = 2**16 - 1
@@ -69,7 +70,13 @@ class ExecInputRequest(Message, frozen=True, kw_only=True):
         return f"ExecInputRequest(<{len(self.data)} bytes>)"
 
 
-EXEC = Streaming("Control.Exec", ExecRequest, ExecPiece)
-EXEC_INPUT = Unary("Control.ExecInput", ExecInputRequest, Empty)
+def _exec_targets(request: ExecRequest) -> Targets:
+    if request.request:  # it can also name a kept container, and some requests aren't audited
+        return Targets(refused="copy files or send Docker's requests to a task")
+    return Targets(services=(request.name,))
+
+
+EXEC = Streaming("Control.Exec", ExecRequest, ExecPiece, scope=Scope(_exec_targets), is_exec=True)
+EXEC_INPUT = Unary("Control.ExecInput", ExecInputRequest, Empty, scope=CHECKED_BY_HANDLER, is_exec=True)
 
 EXEC_METHODS = methods_in(globals())

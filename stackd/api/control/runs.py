@@ -74,7 +74,7 @@ class RunCommandRequest(Message, frozen=True, kw_only=True):
 START_RUN = Unary("Control.StartRun", RunRequest, StartedRun, needs=UserRole.DEPLOYER, scope=NAMED_SERVICE)
 STOP_RUN = Unary("Control.StopRun", RunRequest, Empty, needs=UserRole.DEPLOYER, scope=NAMED_SERVICE)
 FOLLOW_RUN = Streaming("Control.FollowRun", RunRequest, RunOutput, needs=UserRole.DEPLOYER, scope=NAMED_SERVICE)
-RUN_COMMAND = Streaming("Control.RunCommand", RunCommandRequest, ExecPiece)
+RUN_COMMAND = Streaming("Control.RunCommand", RunCommandRequest, ExecPiece, scope=NAMED_SERVICE, is_exec=True)
 """Its responses are those of `Exec`, after a first one whose `task` is the name of the new one-off job."""
 
 RUN_METHODS = methods_in(globals())

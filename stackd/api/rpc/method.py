@@ -78,7 +78,7 @@ class Method[Q, A]:
     `needs` is the minimum role of a remote user. `nodes` is the minimum role of a node calling on its own behalf; if it is set,
     users can't call the method, and if it is None, nodes can't. Any process that can open the daemon's Unix socket may call
     every method. A user who is limited to some stacks may call the method only if the method has a `scope`, which says how to
-    check that limit.
+    check that limit. With `is_exec`, a limited deployer who has the grant `--exec` may call it whatever it `needs`.
     """
 
     full_name: str
@@ -89,6 +89,7 @@ class Method[Q, A]:
     local: bool = False
     timeout_seconds: float = CALL_SECONDS
     scope: Scope | None = None
+    is_exec: bool = False
     stream: ClassVar[bool] = False
 
     @property

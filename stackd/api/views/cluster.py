@@ -97,7 +97,8 @@ class UserView(View, frozen=True, kw_only=True):
 
     `stacks` is None unless the user is limited to some stacks. Those stacks may serve the host names in `hosts`, mount the
     `allowed` host paths and, with `decrypts`, use SOPS-encrypted files. `issuer` and `claims` describe the OIDC tokens that may
-    log in as the user. `expires_at` is the expiry of the user's latest certificate, if it is known.
+    log in as the user. `expires_at` is the expiry of the user's latest certificate, if it is known. With `may_exec`, the
+    user may run commands in those stacks.
     """
 
     name: str
@@ -110,6 +111,7 @@ class UserView(View, frozen=True, kw_only=True):
     issuer: str = ""
     claims: dict[str, str] = msgspec.field(default_factory=dict)
     expires_at: str | None = None
+    may_exec: bool = False
 
 
 class CallerView(View, frozen=True, kw_only=True):

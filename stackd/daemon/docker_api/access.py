@@ -1,7 +1,7 @@
 """Authorization of the parts of the Docker-compatible API that no RPC covers, above all the local Docker Engine.
 
-Access to the Docker Engine equals root on this host, so it needs the same role as exec. A connection to it ends as soon as its
-user loses that role.
+Access to the Docker Engine equals root on this host, so only admins have it, and the grant `--exec` opens nothing here. A
+connection to it ends as soon as its user loses that role.
 """
 
 from __future__ import annotations
@@ -12,8 +12,7 @@ from contextlib import AbstractAsyncContextManager, aclosing, nullcontext, suppr
 from typing import TYPE_CHECKING
 
 from stackd.api.control.docker_api import FOLLOW_DOCKER, READ_DOCKER
-from stackd.api.control.exec import EXEC
-from stackd.api.rpc.method import AnyMethod, Caller
+from stackd.api.rpc.method import AnyMethod, Caller, Empty, Streaming
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.http.messages import Hijack
 from stackd.http.stream import Stream
@@ -25,6 +24,9 @@ MANAGER_CHECK_SECONDS = 1.0
 """Interval at which a user's proxied connection to the Docker Engine checks that this node is still a manager. Only a manager
 learns when the user's access is revoked.
 """
+
+_ADMIN_ONLY = Streaming("Docker.Engine", Empty, Empty)
+"""Stands for these requests in the authorizer, which knows only RPC methods. Nothing serves it."""
 
 
 class DockerAccess:
@@ -41,7 +43,7 @@ class DockerAccess:
 
     def check_admin(self, caller: Caller) -> None:
         """Raise Refused("api.access.denied") unless the caller is an admin."""
-        self._check(caller, EXEC)
+        self._check(caller, _ADMIN_ONLY)
 
     def check_events(self, caller: Caller) -> None:
         """Raise Refused("api.access.denied") unless the caller may follow the events of the whole cluster."""
@@ -49,7 +51,7 @@ class DockerAccess:
 
     def while_admin(self, caller: Caller) -> AbstractAsyncContextManager[None]:
         """Return a context manager that raises Refused("api.access.denied") as soon as the caller is not an admin."""
-        return self._guard(caller, EXEC)
+        return self._guard(caller, _ADMIN_ONLY)
 
     def guard_connection(self, caller: Caller, connection: Hijack) -> Hijack:
         """Return a connection to the Docker Engine that is closed when the caller stops being an admin. It is also closed
@@ -69,7 +71,7 @@ class DockerAccess:
             watching = asyncio.create_task(close_after_demotion(client), name="manager check")
             try:
                 with suppress(Refused, Unavailable):
-                    async with first.guard(caller, EXEC):
+                    async with first.guard(caller, _ADMIN_ONLY):
                         await connection.run(client)
             finally:
                 watching.cancel()

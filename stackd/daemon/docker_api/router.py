@@ -359,6 +359,7 @@ class DockerApi:
                 made = self._execs.create(data, await request.body(BODY_BYTES))
                 return Response(201, msgspec.json.encode(made) + b"\n", {"Content-Type": "application/json"})
             case step:
+                self._access.check_admin(self._caller(request))
                 rpc_request = TaskRequest(request.head.method, step, request.head.parameters)
                 return await forward_to_task(self._role().calls, self._caller(request), task, rpc_request, request)
 

@@ -243,9 +243,7 @@ class Authorizer:
                 self._check_root(caller, method)
                 if method.nodes is not None:
                     raise _denied(f"only nodes may call {method.name}, and {principal.name} is not a node")
-                if not (role := self._effective_role(principal, caller.role)).allows(method.needs):
-                    message = f"{principal.name} has the role {role}, and this action needs {method.needs}"
-                    raise _denied(message, "ask a cluster admin for access")
+                _check_role(user, self._effective_role(principal, caller.role), method)
                 if caller.limit != user.limit:
                     message = (
                         f"the list of stacks that {principal.name} may access has changed since this credential was checked"
@@ -306,6 +304,18 @@ class Authorizer:
             )
         if authority.cluster != claimed:
             raise _denied("the certificate is for another cluster")
+
+
+def _check_role(user: User, role: UserRole, method: AnyMethod) -> None:
+    """Raise Refused unless the effective `role` of a user, or the grant `--exec`, allows an RPC method."""
+    if role.allows(method.needs):
+        return
+    message = f"{user.name} has the role {role}, and this action needs {method.needs}"
+    if not (method.is_exec and role is UserRole.DEPLOYER):
+        raise _denied(message, "ask a cluster admin for access")
+    if user.limit is None or not user.limit.may_exec:
+        options = "--exec" if user.limit is not None else "--stacks and --exec"
+        raise _denied(message, f"ask a cluster admin to repeat `stackd user add` for {user.name} with {options}")
 
 
 @contextmanager

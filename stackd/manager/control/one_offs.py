@@ -25,6 +25,7 @@ from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.images.local_builds import LocalBuild
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.task_state import TaskState
+from stackd.engine.state.values import SYSTEM
 from stackd.engine.state.view import View
 from stackd.manager.control.exec import ExecHandlers
 from stackd.manager.control.runs import RETRY_SECONDS, wait_for_entry
@@ -114,7 +115,8 @@ class OneOffHandlers:
 
         If this manager loses its leadership first, the next leader stops it.
         """
-        command = StopRun(name=name, principal=caller.principal, reason="stopped because its client disconnected")
+        principal = caller.principal if caller.limit is None else SYSTEM  # a limited user may just have lost the stack
+        command = StopRun(name=name, principal=principal, reason="stopped because its client disconnected")
         while self._writer.is_leader:
             try:
                 await self._writer.submit(command)

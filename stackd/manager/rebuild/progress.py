@@ -149,4 +149,8 @@ def _credentials_command(user: User) -> str:
     if user.oidc is not None:
         options += [("--issuer", user.oidc.issuer), *(("--claim", f"{name}={value}") for name, value in user.oidc.claims)]
     words = [word for name, value in options if value for word in (name, value)]
-    return shlex.join(["stackd", "user", "add", user.name, *words, *(["--decrypt"] if limit and limit.decrypts else ())])
+    if limit is not None and limit.decrypts:
+        words.append("--decrypt")
+    if limit is not None and limit.may_exec:
+        words.append("--exec")
+    return shlex.join(["stackd", "user", "add", user.name, *words])

@@ -66,3 +66,5 @@ def _options(limit: StackLimit | None) -> Iterator[str]:
         yield from ("--allow", path)
     if limit.decrypts:
         yield "--decrypt"
+    if limit.may_exec:
+        yield "--exec"

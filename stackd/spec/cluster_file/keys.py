@@ -365,6 +365,13 @@ USERS = _group(
         field="decrypts",
     ),
     Key(
+        "exec",
+        Kind.BOOLEAN,
+        "Let a deployer use exec, run and port-forward in the user's stacks. This reveals their secrets and data.",
+        "--exec",
+        field="may_exec",
+    ),
+    Key(
         "issuer", Kind.TEXT, "Let CI jobs log in with an OIDC token of this issuer, instead of a stored key.", "--issuer", "URL"
     ),
     Key("claims", Kind.PAIRS, "Claim that the OIDC token must have. Repeatable.", "--claim", "NAME=VALUE"),

@@ -22,7 +22,7 @@ ENTRY_NAME = re.compile(r"[A-Za-z0-9\[][A-Za-z0-9_.:@\[\]-]{0,252}")
 _DAYS = re.compile(r"([0-9]{1,5})d")
 _PORTS = re.compile(r"[0-9]{1,5}:[0-9]{1,5}")
 NEEDS = {
-    "users": {"hosts": "stacks", "allow": "stacks", "decrypt": "stacks", "claims": "issuer"},
+    "users": {"hosts": "stacks", "allow": "stacks", "decrypt": "stacks", "exec": "stacks", "claims": "issuer"},
     "backup": {"schedule": "to"},
     "acme": {one.name: "email" for one in SETTINGS["acme"].keys} | {"dns_secret": "dns"},
 }

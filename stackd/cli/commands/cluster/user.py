@@ -29,6 +29,7 @@ user.add_command(
     epilog=example(
         "stackd user add ann --role deployer --out ann.json",
         "stackd user add ben --role viewer --ssh tunnel@203.0.113.7 --out ben.json",
+        "stackd user add ann --role deployer --stacks shop --exec --out ann.json",
         "stackd user add ci --role deployer --stacks 'shop,shop-pr-*' --token --expiry 720h",
         "stackd user add ci --role deployer --stacks shop --issuer https://gitlab.com --claim project_id=4711",
         "stackd user add ann --role deployer --docker-certs ~/.docker",

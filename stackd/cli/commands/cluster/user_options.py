@@ -32,6 +32,7 @@ _OPTIONS = (
     key_option(USERS["hosts"]),
     key_option(USERS["allow"]),
     key_option(USERS["decrypt"], is_flag=True),
+    key_option(USERS["exec"], "may_exec", is_flag=True),
     key_option(USERS["issuer"]),
     key_option(USERS["claims"]),
 )
@@ -47,13 +48,18 @@ def restriction_options(command: Callable[..., None]) -> Callable[..., None]:
         hosts: tuple[str, ...],
         allow: tuple[str, ...],
         decrypt: bool,
+        may_exec: bool,
         issuer: str | None,
         claim: tuple[str, ...],
         **others: Any,
     ) -> None:
         if (hosts or allow or decrypt) and not stacks:
             raise click.UsageError("--hosts, --allow and --decrypt need --stacks")
-        limit = StackLimit(stacks=_split(stacks), hosts=_split(hosts), allowed=allow, decrypts=decrypt) if stacks else None
+        if may_exec and not stacks:
+            raise click.UsageError("--exec needs --stacks, which names the stacks whose secrets and data the user may read")
+        limit = None
+        if stacks:
+            limit = StackLimit(stacks=_split(stacks), hosts=_split(hosts), allowed=allow, decrypts=decrypt, may_exec=may_exec)
         command(*arguments, restrictions=Restrictions(limit, _binding(issuer, claim)), **others)
 
     decorated: Callable[..., None] = with_restrictions

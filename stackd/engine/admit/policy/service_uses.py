@@ -20,6 +20,8 @@ from stackd.spec.routing import values
 from stackd.spec.routing.router import Middleware, middleware_key
 from stackd.spec.stack import TLS_AUTO, TLS_OFF, ExternalKind, TaskSpec
 
+NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3")
+
 
 class UseKind(enum.StrEnum):
     """The kinds of objects that a service can refer to, such as networks and secrets. The values appear in messages."""
@@ -99,7 +101,7 @@ def _external_storage(spec: TaskSpec) -> Iterator[Use]:
     """Yield the volumes whose data is not identified by their name, such as NFS exports. Host paths have an allowlist."""
     for mount in spec.container.mounts:
         options = dict(mount.driver_options)
-        is_remote = options.get("type", "") in ("nfs", "nfs4", "cifs", "smb3")
+        is_remote = options.get("type", "") in NETWORK_FILE_SYSTEMS
         if is_remote or (options and mount.driver not in ("", "local")):
             yield Use(UseKind.STORAGE, mount.source, f"volumes.{mount.target}", (mount.driver, mount.driver_options))
 

@@ -76,7 +76,8 @@ def _foreign_change(access: LimitedAccess, before: Row | None, after: Row | None
 def _is_free_name(access: LimitedAccess, service: Service) -> bool:
     """Return True if a new service's name can't be mistaken for that of another stack's service."""
     is_taken = any(other.name == service.name for other in access.other_services)
-    return not is_taken and (service.name == service.stack or access.owns_name(service.name))
+    is_generated = service.one_off is not None
+    return not is_taken and (is_generated or service.name == service.stack or access.owns_name(service.name))
 
 
 class _ServiceCheck:

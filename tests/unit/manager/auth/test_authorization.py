@@ -113,6 +113,7 @@ CALLERS = {
     "viewer": (user("vic", UserRole.VIEWER), VIEWER),
     "deployer": (user("ann", UserRole.DEPLOYER), DEPLOYER),
     "limited deployer": (user("ci", UserRole.DEPLOYER), LIMITED),
+    "deployer with --exec": (user("dev", UserRole.DEPLOYER), f"{LIMITED} Control: Exec ExecInput RunCommand"),
     "admin": (user("ada", UserRole.ADMIN), ADMIN),
     "worker": (node("w1", Role.WORKER), A_WORKER),
     "manager": (node("m1", Role.MANAGER), A_MANAGER),
@@ -135,6 +136,8 @@ def test_each_role_may_call_only_its_rpcs_and_refusals_are_logged(
     state, (peer, allowed) = State(), CALLERS[who]
     state.write(*(User(name=name, role=role, created_at=Instant(0)) for name, role in USERS))
     state.write(User(name="ci", role=UserRole.DEPLOYER, created_at=Instant(0), limit=StackLimit(stacks=("shop",))))
+    granted = StackLimit(stacks=("shop",), may_exec=True)
+    state.write(User(name="dev", role=UserRole.DEPLOYER, created_at=Instant(0), limit=granted))
     named = None
     if door == "another manager":
         peer, named = node("m1", Role.MANAGER), named_by(peer)

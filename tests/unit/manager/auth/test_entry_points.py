@@ -140,7 +140,7 @@ async def revoke_if_asked(users: RemoteUsers, who: str) -> None:
 @pytest.mark.parametrize("who", ROWS_OF)
 def test_docker_api_allows_each_role_only_its_operations(who: str) -> None:
     async def scenario(users: RemoteUsers) -> None:
-        await users.add_limited(StackLimit(stacks=("shop",)))
+        await users.add_limited(StackLimit(stacks=("shop",), may_exec=True))  # the grant opens nothing here
         await users.manager.apply(a_stack("shop", a_service()))
         await users.manager.until(lambda: users.manager.running_tasks() == 1)
         await users.docker("admin", "POST /networks/create", {"Name": "net", "Driver": "overlay"})

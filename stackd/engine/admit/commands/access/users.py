@@ -87,6 +87,9 @@ def _check_restrictions(given: PutUser, present: User | None) -> None:
     if given.role is UserRole.ADMIN and (given.limit or given.oidc):
         message = "an admin cannot have --stacks or --issuer, because an admin can issue any certificate"
         raise Refusal("cluster.user.limit", message, "use the role deployer or viewer")
+    if given.role is UserRole.VIEWER and given.limit is not None and given.limit.may_exec:
+        message = f"the viewer {given.name} cannot have --exec, because a command in a task can change its data"
+        raise Refusal("cluster.user.limit", message, "use the role deployer")
     remove = f"or remove the user first with `stackd user rm {given.name}`"
     if present is not None and present.limit is not None and given.limit is None:
         message = f"user {given.name} is limited to the stacks {present.limit}"
@@ -150,6 +153,7 @@ def _describe_rights(user: User) -> str:
         parts += [f"host names: {', '.join(limit.hosts)}"] if limit.hosts else []
         parts += [f"host paths: {format_allowlist(limit.allowed)}"] if limit.allowed else []
         parts += ["may use encrypted files"] if limit.decrypts else []
+        parts += ["may run commands in the stacks, and so read their secrets and data"] if limit.may_exec else []
     if (oidc := user.oidc) is not None:
         parts.append(f"login: {oidc.issuer} with {', '.join(map('='.join, oidc.claims))}")
     return "; ".join(parts)

@@ -15,6 +15,7 @@ from stackd.base.time import HOUR, Duration, after
 from stackd.engine.admit.commands.services.runs import end_run
 from stackd.engine.admit.commands.services.updates import drop_service, existing_spec, store_spec
 from stackd.engine.admit.inputs import Applied, ReleaseOneOff, StartOneOff
+from stackd.engine.admit.policy.exec_grant import confine_one_off, exec_limit
 from stackd.engine.admit.policy.validation import check_service
 from stackd.engine.admit.refusal import Refusal, service_of
 from stackd.engine.orchestrate.triggered_jobs import current_run
@@ -66,6 +67,10 @@ def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
     spec = _one_off_spec(draft, origin, given)
     if unfinished_canary(draft, service_of(draft, given.service)) is None:
         spec = with_local_build(draft, origin, spec, given.build)
+    allowed = origin.allowed
+    if (limit := exec_limit(draft, given.principal)) is not None:
+        spec = confine_one_off(draft, limit, given.principal.name, origin, spec)
+        allowed = limit.allowed  # so that the node checks where symbolic links lead
     settings = ServiceSettings(
         mode=ServiceMode.REPLICATED_JOB,
         labels=_without_routes(origin.settings.labels),
@@ -85,7 +90,7 @@ def start_one_off(draft: Draft, dirty: Dirty, given: StartOneOff) -> Applied:
         version=draft.next_version,
         spec_version=draft.next_version,
         iteration=1,
-        allowed=origin.allowed,
+        allowed=allowed,
         default_executor=origin.default_executor,
         runs=Runs(current=Run(iteration=1, started_at=draft.now)),
         one_off=OneOff(service=origin.name, slot=slot, is_attached=given.attached, awaits_client=given.attached),
