@@ -35,6 +35,7 @@ from stackd.api.control.sign_ins import SIGN_IN_METHODS
 from stackd.api.control.sources import SOURCE_METHODS
 from stackd.api.control.stats import STATS_METHODS
 from stackd.api.control.swarm_migration import SWARM_METHODS
+from stackd.api.control.tag_checks import TAG_CHECK_METHODS
 from stackd.api.control.urls import URL_METHODS
 from stackd.api.control.usage_history import USAGE_HISTORY_METHODS
 from stackd.api.control.volumes import VOLUME_METHODS
@@ -63,6 +64,7 @@ METHODS = (
     *REGISTRY_METHODS,
     *INGRESS_METHODS,
     *PUSHED_IMAGE_METHODS,
+    *TAG_CHECK_METHODS,
     *DOCKER_METHODS,
     *EXEC_METHODS,
     *RUN_METHODS,

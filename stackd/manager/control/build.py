@@ -47,6 +47,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.releases import ReleaseHandlers
 from stackd.manager.deploy.revisions import HaveContents, RevisionHandlers
 from stackd.manager.deploy.sops_keys import SopsKeyHandlers
+from stackd.manager.deploy.tag_checks import TagCheckHandlers
 from stackd.manager.dispatcher.session import SessionLookup
 from stackd.manager.images.registry_logins import RegistryHandlers
 from stackd.manager.ingress.handlers import IngressHandlers
@@ -151,6 +152,7 @@ class Control(DaemonHandlers):
             BuildLogHandlers(view, session_of),
             BuilderHandlers(view, session_of, builds, sources.sources_in_grace),
             RegistryHandlers(view, execute, sealer),
+            TagCheckHandlers(view, tags),
             NotificationHandlers(view, execute, sealer, off_loop),
             DockerApiHandlers(writer, identity.node_id, gate.execute, objects, tags, off_loop),
             NetworkHandlers(view, session_of),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from stackd.engine.state.model.builds import Build, BuildState
@@ -12,7 +12,7 @@ from stackd.engine.state.values.tag_lookups import TagLookup
 from stackd.engine.state.view import View
 
 
-class _UsedBase(NamedTuple):
+class UsedBase(NamedTuple):
     tag: str
     digests: frozenset[str]
 
@@ -21,13 +21,17 @@ class BaseUpdates:
     """Remembers which bases were outdated at the last check. A later build has other digests, so it isn't among them."""
 
     def __init__(self) -> None:
-        self._outdated: set[_UsedBase] = set()
+        self._outdated: set[UsedBase] = set()
 
     async def check(self, view: View, look_up: Callable[[str], Awaitable[TagLookup]]) -> None:
         """Ask the registries. A lookup that fails changes nothing."""
-        used = {base for _, base in _used_bases(view)}
-        latest = {tag: (await look_up(tag)).digest for tag in sorted({base.tag for base in used})}
-        answered = {base for base in used if latest[base.tag]}
+        tags = sorted({base.tag for _, base in used_bases(view)})
+        self.note(view, {tag: (await look_up(tag)).digest for tag in tags})
+
+    def note(self, view: View, latest: Mapping[str, str]) -> None:
+        """Take in the present digests of some tags. That of a failed lookup is empty."""
+        used = {base for _, base in used_bases(view)}
+        answered = {base for base in used if latest.get(base.tag)}
         self._outdated &= used - answered
         self._outdated |= {base for base in answered if latest[base.tag] not in base.digests}
 
@@ -35,14 +39,14 @@ class BaseUpdates:
         """Return each build with the tag of a base image that has moved since."""
         if not self._outdated:
             return []
-        return [(build, base.tag) for build, base in _used_bases(view) if base in self._outdated]
+        return [(build, base.tag) for build, base in used_bases(view) if base in self._outdated]
 
 
-def _used_bases(view: View) -> Iterator[tuple[Build, _UsedBase]]:
+def used_bases(view: View) -> Iterator[tuple[Build, UsedBase]]:
     for build in _rebuildable(view):
         pairs = build.images[-1].base_digests
         for tag in dict(pairs):
-            yield build, _UsedBase(tag, frozenset(digest for name, digest in pairs if name == tag))
+            yield build, UsedBase(tag, frozenset(digest for name, digest in pairs if name == tag))
 
 
 def _rebuildable(view: View) -> Iterator[Build]:

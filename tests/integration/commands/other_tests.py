@@ -12,6 +12,8 @@ _SWARM = "tests/integration/takeover/test_swarm_in_place.py::test_swarm_stack_mo
 _UNIT = "tests/integration/install/test_service.py::test_service_unit_keeps_tasks_and_options_across_reinstall_and_removal"
 
 IN_CI = {
+    # A registry
+    "image outdated": "tests/integration/images/test_outdated.py::test_a_remote_viewer_learns_at_once_that_a_tag_has_moved",
     # Several hosts
     "cluster backup": _RESTORE,
     "cluster ca rotate": _LIFE_CYCLE,

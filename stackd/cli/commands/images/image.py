@@ -37,6 +37,7 @@ from stackd.api.local_images import (
 from stackd.api.rpc.method import Empty
 from stackd.base.errors import StackdError
 from stackd.base.formatting import format_binary_size
+from stackd.cli.commands.images.outdated import outdated
 from stackd.cli.commands.images.set_image import set_image
 from stackd.cli.core.groups import Group
 from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
@@ -68,6 +69,7 @@ def image() -> None:
     """
 
 
+image.add_command(outdated)
 image.add_command(set_image)
 
 

@@ -51,15 +51,20 @@ def newer_base_views(view: View, outdated: Iterable[tuple[Build, str]]) -> Itera
     """Yield a notice for each stack and each moved tag that its builds start from."""
     users: dict[tuple[str, str], list[str]] = {}
     for build, tag in outdated:
-        source = view.sources.get(build.source)
-        options = "--rebuild" if source is not None and source.has_builder else "--build --rebuild"
-        command = f"stackd sync {build.source} {options} --wait --stack {build.stack}"
-        users.setdefault((tag, command), []).extend(f"{build.stack}_{service}" for service in _services_from(view, build))
+        command = rebuild_command(view, build)
+        users.setdefault((tag, command), []).extend(f"{build.stack}_{service}" for service in services_from(view, build))
     for (tag, command), services in sorted(users.items()):
         yield NewerImageView(image=tag, services=tuple(sorted(set(services))), command=command, is_base=True)
 
 
-def _services_from(view: View, build: Build) -> Iterator[str]:
+def rebuild_command(view: View, build: Build) -> str:
+    """Return the command that builds a stack's images again on the present images of their bases."""
+    source = view.sources.get(build.source)
+    options = "--rebuild" if source is not None and source.has_builder else "--build --rebuild"
+    return f"stackd sync {build.source} {options} --wait --stack {build.stack}"
+
+
+def services_from(view: View, build: Build) -> Iterator[str]:
     """Yield the services of a build, and of the builds that use its image."""
     current = [other for other in builds_of(view, build.source) if other.is_current and other.stack == build.stack]
     affected = dependent_inputs({other.inputs: other.recipe for other in current}, build.inputs)

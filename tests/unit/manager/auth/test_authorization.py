@@ -62,6 +62,7 @@ VIEWER = """
     Control: PreviewRollback PlanSource PlanNodeLoss PlanAnyLoss Releases PreviewStackRollback PreviewStackDataRollback
     Control: LastPicture CreateSignIn SignIns RevokeSignIns Drift HostStats
     Control: UsageHistory
+    Control: CheckTags
     Cluster: Info Quorum
 """
 DEPLOYER = f"""{VIEWER}
@@ -75,7 +76,7 @@ DEPLOYER = f"""{VIEWER}
 """
 LIMITED = """
     Control: StartRun StopRun FollowRun
-    Control: EnvironmentKeys Drift Releases PreviewStackRollback RollbackStack PlanSource
+    Control: EnvironmentKeys Drift Releases PreviewStackRollback RollbackStack PlanSource CheckTags
     Control: Version Who FileKeys NamesRoot Status History Stacks Networks Volumes Configs Secrets Sources PushedImages
     Control: Events Services Watch Tasks Inspect InspectConfig Logs Why Urls BuildOutput SourceWaits Plan Snapshots
     Control: BuildLogs ReadBuildLog Deployment Variables ImageLabels Applications

@@ -92,3 +92,13 @@ def test_a_stack_that_was_rolled_back_gets_no_advice_to_rebuild():
         assert "Newer base image" not in await project.run("status", 0)
 
     play(story)
+
+
+def test_image_outdated_checks_the_bases_now():
+    async def story(manager):
+        project = await with_outdated_base(manager, "host1")
+        assert "stackd sync main --rebuild --wait --stack shop" in await project.run("image outdated", 0)
+        manager.registry_errors["python:3"] = "unreachable"
+        assert "unknown: unreachable" in await project.run("image outdated shop", 1)
+
+    play(story)
