@@ -72,6 +72,7 @@ SECTIONS = {
         CommandEntry("cp", "tasks.cp:copy", "Copy files between a task and the local host."),
         CommandEntry("port-forward", "tasks.port_forward:port_forward", "Forward local ports to a running task."),
         CommandEntry("ui", "host.ui:ui", "Open the web dashboard."),
+        CommandEntry("mcp", "host.mcp:mcp", "Serve read-only tools to a coding agent."),
         CommandEntry("explain", "host.explain:explain", "Explain an error code."),
     ),
     "Manage resources": (

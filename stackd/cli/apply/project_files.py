@@ -34,6 +34,7 @@ from stackd.spec.load_context import COMPOSE_DIALECT
 from stackd.spec.resolve.git_mounts import with_packed_content
 from stackd.spec.stack import Mount, MountType, ServiceSpec
 from stackd.spec.volumes.host_paths import is_relative
+from stackd.util.read_boundary import check_readable
 
 
 class ProjectFiles:
@@ -98,6 +99,7 @@ class ProjectFiles:
         if not is_within(path, str(repository_root(project) or project)):
             self._warn(name, "it is outside the project")
             return None
+        check_readable(source)
         target = self._directory / str(len(self._archives))
         with target.open("w+b") as archive:
             try:

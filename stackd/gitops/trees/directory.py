@@ -20,6 +20,7 @@ from stackd.gitops.snapshot import Packer, SourceTree
 from stackd.gitops.trees.placeholders import reject_placeholder
 from stackd.spec.files import MAX_FILE_BYTES
 from stackd.spec.load import MAX_BYTES
+from stackd.util.read_boundary import check_readable, is_readable
 
 RECENT_CHANGE_NS = 100_000_000
 """A stack file, or a file that it references, is not cached if it was modified more recently than this (0.1 s). A second change
@@ -35,6 +36,8 @@ a whole home directory.
 def is_missing(path: str) -> bool:
     """Return True only if nothing is at a path. A link to an unmounted disk is something, and so may an unreadable path be."""
     try:
+        if not is_readable(path):
+            return False
         os.lstat(path)
     except FileNotFoundError:
         parent = os.path.dirname(path)
@@ -154,6 +157,8 @@ class DirectoryTree:
                     pending.append(path)
                 elif may_be_stack_file(entry.name) and _is_file(entry):
                     found.append(path)
+                elif entry.is_symlink() and not is_readable(entry.path):
+                    self.unseen[path] = "is a symlink that leads out of the starting folder"
                 elif entry.is_symlink() and _is_folder(entry):
                     links.append(path)
                 elif entry.is_symlink() and not os.path.exists(entry.path):
@@ -181,6 +186,7 @@ class DirectoryTree:
         return visited.setdefault((found.st_dev, found.st_ino), folder)
 
     def _list(self, folder: str) -> Iterator[os.DirEntry[str]]:
+        check_readable(self._root / folder)
         try:
             with os.scandir(self._root / folder) as entries:
                 yield from entries
@@ -207,6 +213,7 @@ def _is_folder(entry: os.DirEntry[str]) -> bool:
 
 def _read(real: str, display_path: str, limit: int) -> bytes:
     """Read up to `limit` bytes of a regular file. O_NONBLOCK keeps a named pipe from blocking the reader forever."""
+    check_readable(real)
     try:
         descriptor = os.open(real, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0))
         try:

@@ -12,6 +12,7 @@ from stackd.base.errors import StackdError
 from stackd.gitops.git.mirror import LINK, TreeEntry
 from stackd.gitops.trees.git_tree import GitTree, blob_id
 from stackd.gitops.trees.mount_packing import MountPacker, MountStore
+from stackd.util.read_boundary import check_readable
 
 _GIT = ".git"
 
@@ -32,6 +33,7 @@ class _Worktree(GitTree):
 
 
 def _walk(top: Path) -> Iterator[str]:
+    check_readable(top)
     for folder, folders, files in os.walk(top):
         folders[:] = [name for name in folders if name != _GIT]
         for name in (*files, *(name for name in folders if os.path.islink(os.path.join(folder, name)))):
@@ -60,6 +62,7 @@ class _Files:
 
     def read(self, object_id: str) -> bytes:
         path = self._top / object_id
+        check_readable(path.parent)  # a link is read as its text, which the tree resolves within itself
         try:
             return os.fsencode(os.readlink(path)) if path.is_symlink() else path.read_bytes()
         except OSError as error:

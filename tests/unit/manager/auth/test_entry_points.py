@@ -58,6 +58,7 @@ DOCKER = {
     """,
     "admin": """
         GET /swarm/unlockkey, POST /swarm/update, POST /nodes/node1/update, DELETE /nodes/node1, POST /containers/TASK/exec,
+        GET /containers/TASK/archive, POST /containers/TASK/attach, POST /containers/TASK/kill, GET /containers/TASK/top,
         POST /containers/there/start, POST /containers/there/restart, POST /containers/there/rename,
         GET /exec/EXEC/json, POST /exec/EXEC/resize, GET /containers/json, POST /containers/create, GET /containers/there/json,
         POST /containers/there/exec, POST /containers/there/kill, GET /containers/there/archive, POST /exec/x/start,
