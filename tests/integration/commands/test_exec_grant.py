@@ -50,3 +50,22 @@ def test_a_granted_user_reaches_only_the_own_stack_until_the_grant_is_revoked(st
         assert session.wait(WAIT_SECONDS) == 3
         assert "revoked or reduced" in session.stderr.read()
     node.eventually(lambda: not process.exists(), "the command has ended")
+
+
+@pytest.mark.long
+def test_a_one_off_command_cannot_follow_a_link_out_of_the_allowlist_and_ends_with_its_user(stackd, node, tmp_path):
+    allowed, private = tmp_path / "allowed", tmp_path / "private"
+    (allowed / "uploads").mkdir(parents=True)
+    private.mkdir()
+    (allowed / "linked").symlink_to(private)
+    services = {name: a_service(volumes=[f"{allowed}/{name}:/data:ro"]) for name in ("uploads", "linked")}
+    Path("shop.yaml").write_text(a_stack(services))
+    stackd("apply -f shop.yaml")
+    stackd(f"{ADD} --exec --allow {allowed} --out dev.json")
+
+    assert f"resolves to {private}" in stackd(f"run {DEV} shop_linked ls /data", code=125).err
+    with stackd.in_background(f"run {DEV} shop_uploads sh -c 'echo started; exec sleep 600'") as session:
+        assert session.stdout.readline() == "started\n"
+        stackd("user rm dev")
+        assert session.wait(WAIT_SECONDS) == 3
+    node.eventually(lambda: sum(service.running for service in node.services().values()) == 2, "the command is stopped")

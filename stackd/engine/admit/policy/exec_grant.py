@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from stackd.engine.admit.policy.held_access import admission_only_access, granted_specs
 from stackd.engine.admit.policy.service_uses import NETWORK_FILE_SYSTEMS
 from stackd.engine.admit.refusal import Refusal
-from stackd.engine.slots.slots import node_matches
+from stackd.engine.slots.slots import node_matches, spec_of
 from stackd.engine.state.host_policy import HOST, denied_access, host_access_of, needs_host, required_entry
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Service, Task
@@ -60,8 +60,10 @@ def check_task(view: View, principal: Principal, service: Service, task: Task) -
         return
     running = replace(service, spec=task.spec)  # during an update, a task may have more than its service
     _check_version(LimitedAccess(view, limit), principal.name, running)
-    node = view.node_statuses[task.node_id].description
-    if reach := _reach_on_node(running, view.specs[task.spec].spec, node):
+    node = view.node_statuses.get(task.node_id)
+    if node is None:
+        raise Refusal("exec.not_running", f"the node of this task of {service.name} has left the cluster")
+    if reach := _reach_on_node(running, spec_of(view, task.spec), node.description):
         raise _refusal(principal.name, service, reach)
 
 
@@ -87,7 +89,7 @@ def _check_version(access: LimitedAccess, user: str, service: Service) -> None:
         raise Refusal("api.access.denied", message, "ask a cluster admin for access")
     if has_private_output(view, service.stack):
         raise _refusal(user, service, _Reach("is a rehearsal's copy, which runs on restored data"))
-    spec = view.specs[service.spec].spec
+    spec = spec_of(view, service.spec)
     reaches = (
         *_host_access(view, limit, spec),
         *_network_owner_access(view, limit, service, spec),

@@ -19,10 +19,12 @@ from stackd.base.errors import Refused, StackdError
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, RecordTaskAction, Rejected, RemoveUser, StartOneOff
 from stackd.engine.orchestrate.triggered_jobs import current_run
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.dispatcher.exec_streams import ExecStreams
 from stackd.spec.stack import CONTAINER, PROCESS, SecretSpec
+from tests.support.builders.engine import a_node
 from tests.support.builders.live_manager import ANN, LiveManager
 from tests.support.simulator.loop import run
 from tests.unit.manager.auth.stack_limits_support import CI, DENIED, LIMIT, a_stack, external
@@ -189,6 +191,19 @@ def test_without_docker_a_task_needs_an_image_and_its_own_network(features: tupl
         await scene.describe_node(PROCESS, CONTAINER, features=features)
         await scene.deploy_shop(command=["serve"], **{"x-stackd": {"executor": executor}})
         assert await scene.codes() == {code}
+
+    play(scenario)
+
+
+def test_one_off_command_avoids_a_node_where_it_would_have_the_hosts_network() -> None:
+    async def scenario(scene: Scene) -> None:
+        await scene.deploy_shop()
+        first = scene.live.registration()
+        rootless = replace(first.description, hostname="host2", executors=(PROCESS, CONTAINER))
+        await scene.live.submit(replace(first, id=a_node(2).id, node=a_node(2), description=rootless))
+        assert await scene.error(RUN_COMMAND, RunCommandRequest(name="shop_web", command=("sh",), detached=True)) is None
+        (job,) = scene.live.view.one_offs_of_stack("shop")
+        assert spec_of(scene.live.view, job.spec).placement.constraints == (f"node.id != {a_node(2).id}",)
 
     play(scenario)
 
