@@ -152,4 +152,5 @@ def _command(request: CommandRequest) -> ExecCommand:
         rows=request.rows,
         columns=request.columns,
         detached=request.detached,
+        allowed=request.allowed,
     )

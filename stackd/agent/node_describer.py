@@ -23,7 +23,7 @@ from stackd.backup.programs import is_installed
 from stackd.base import previous_release
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
-from stackd.engine.state.nodes.features import SPEC_FEATURES
+from stackd.engine.state.nodes.features import CHECKS_COMMANDS_FEATURE, SPEC_FEATURES
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 from stackd.engine.state.values.disks import DiskConsumer, DiskUsage
 from stackd.engine.state.values.layers import LayerReport
@@ -110,6 +110,7 @@ class NodeDescriber:
             features += (KEEPS_LAYERS_FEATURE, LOOKS_ON_REQUEST_FEATURE)
         if self._executor.images.collector is not None:
             features.append(COLLECTS_IMAGES_FEATURE)
+        features.append(CHECKS_COMMANDS_FEATURE)
         description = msgspec.structs.replace(
             description,
             features=tuple(features),

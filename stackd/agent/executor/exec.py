@@ -28,6 +28,8 @@ class ExecCommand:
     rows: int = 0
     columns: int = 0
     detached: bool = False
+    allowed: tuple[str, ...] | None = None
+    """The allowlist of a limited user, within which the task's host paths must resolve."""
 
 
 class CommandFailed(StackdError):

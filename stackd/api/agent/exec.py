@@ -34,6 +34,8 @@ class CommandRequest(Record, tag="command"):
     """Instead of running a command, connect to this TCP port of the task."""
     rescues: tuple[str, ...] = ()
     """If `task_id` names a kept layer: its folders that count as rescued once they are copied."""
+    allowed: tuple[str, ...] | None = None
+    """The allowlist of a limited user, within which the task's host paths must resolve for a command to run."""
 
     def __repr__(self) -> str:
         return f"CommandRequest(task_id={self.task_id!r}, argv={self.argv[:1]!r})"

@@ -108,6 +108,7 @@ class ExecHandlers:
             detached=request.detached,
             request=request.request,
             port=request.port,
+            allowed=caller.limit.allowed if caller.limit is not None else None,
         )
         return self.relay(task, command_request, caller)
 

@@ -1,12 +1,18 @@
 """A deployer whom an admin has granted `--exec` debugs the own stack, and loses the sessions with the grant."""
 
 import json
+from contextlib import chdir
 from pathlib import Path
 
 import pytest
 
-from tests.integration.commands.stacks_support import a_service, a_stack, file_in_task
+from tests.integration.commands.stacks_support import IMAGE, a_service, a_stack, file_in_task
+from tests.integration.commands.terminal_support import Terminal
+from tests.support.hosts.cluster import cluster_of
+from tests.support.hosts.dockerd import private_dockerd
+from tests.support.hosts.namespaces import network_of_hosts
 from tests.support.hosts.node import WAIT_SECONDS
+from tests.support.images.rootfs import busybox_archive
 
 pytestmark = pytest.mark.needs("root", "net")
 
@@ -52,8 +58,20 @@ def test_a_granted_user_reaches_only_the_own_stack_until_the_grant_is_revoked(st
     node.eventually(lambda: not process.exists(), "the command has ended")
 
 
+@pytest.fixture
+def on_docker(tmp_path):
+    with network_of_hosts(1) as network, private_dockerd(namespace=network.hosts[0].namespace, hostname="node1") as engine:
+        engine.import_image(IMAGE, busybox_archive())
+        with cluster_of(1, engines=[engine], network=network) as cluster, chdir(tmp_path):
+            cluster.form(1)
+            yield Terminal(cluster[0], tmp_path)
+
+
 @pytest.mark.long
-def test_a_one_off_command_cannot_follow_a_link_out_of_the_allowlist_and_ends_with_its_user(stackd, node, tmp_path):
+@pytest.mark.parametrize("terminal", ["stackd", pytest.param("on_docker", marks=pytest.mark.needs("docker", "busybox"))])
+def test_no_command_follows_a_link_out_of_the_allowlist_and_all_end_with_their_user(terminal, request, tmp_path):
+    stackd = request.getfixturevalue(terminal)
+    node = stackd.node
     allowed, private = tmp_path / "allowed", tmp_path / "private"
     (allowed / "uploads").mkdir(parents=True)
     private.mkdir()
@@ -64,8 +82,14 @@ def test_a_one_off_command_cannot_follow_a_link_out_of_the_allowlist_and_ends_wi
     stackd(f"{ADD} --exec --allow {allowed} --out dev.json")
 
     assert f"resolves to {private}" in stackd(f"run {DEV} shop_linked ls /data", code=125).err
-    with stackd.in_background(f"run {DEV} shop_uploads sh -c 'echo started; exec sleep 600'") as session:
-        assert session.stdout.readline() == "started\n"
+    assert f"resolves to {private}" in stackd(f"exec {DEV} shop_linked ls /data", code=125).err
+    stackd(f"exec {DEV} shop_uploads ls /data")
+    command = "shop_uploads sh -c 'echo $$; exec sleep 600'"
+    with stackd.in_background(f"run {DEV} {command}") as one_off, stackd.in_background(f"exec {DEV} {command}") as session:
+        assert one_off.stdout.readline()
+        process = file_in_task(node, f"/proc/{int(session.stdout.readline())}", "shop_uploads")
+        assert process.exists()
         stackd("user rm dev")
-        assert session.wait(WAIT_SECONDS) == 3
-    node.eventually(lambda: sum(service.running for service in node.services().values()) == 2, "the command is stopped")
+        assert (one_off.wait(WAIT_SECONDS), session.wait(WAIT_SECONDS)) == (3, 3)
+    node.eventually(lambda: not process.exists(), "the command has ended")
+    node.eventually(lambda: sum(service.running for service in node.services().values()) == 2, "the one-off is stopped")

@@ -36,7 +36,7 @@ from stackd.agent.executor.exec import ExecCommand, ExecSession
 from stackd.agent.executor.exit_status import KILLED_CODE, describe_failed_check, exit_of, stop_signal
 from stackd.agent.executor.grace import GracePeriod, handles_signal
 from stackd.agent.executor.health import HealthStatus, HealthTracker, ResolvedHealthCheck, resolve_health_check
-from stackd.agent.executor.host_policy import check_host_access
+from stackd.agent.executor.host_policy import check_command_access, check_host_access
 from stackd.agent.executor.lifecycle import kills_unhealthy, with_hostname, with_kept_volumes
 from stackd.agent.executor.log_files import LogFiles, LogFormat
 from stackd.agent.executor.network.port_checks import find_unusable_port
@@ -370,6 +370,9 @@ class ProcessController:
         pid = await self.pid()
         if not pid:
             raise TaskFault("agent.command.not_running", "the task is not running")
+        if command.allowed is not None:
+            context = expand_templates(self._context, self._host.describe())
+            await check_command_access(context, command.allowed, self._host.hidden)
         plan = await plan_command(self._host, self._context, self._container, command, pid)
         return await ProcessExecSession.begin(pid, plan, command.rows, command.columns)
 

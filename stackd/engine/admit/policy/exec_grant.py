@@ -19,6 +19,7 @@ from stackd.engine.slots.slots import node_matches, spec_of
 from stackd.engine.state.host_policy import HOST, denied_access, host_access_of, needs_host, required_entry
 from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.model import Service, Task
+from stackd.engine.state.nodes.features import CHECKS_COMMANDS_FEATURE
 from stackd.engine.state.services.executor_choice import PER_NODE, chosen_executor, has_command
 from stackd.engine.state.sources.ownership import volume_claims
 from stackd.engine.state.values import Principal, PrincipalKind, UserRole
@@ -63,8 +64,12 @@ def check_task(view: View, principal: Principal, service: Service, task: Task) -
     node = view.node_statuses.get(task.node_id)
     if node is None:
         raise Refusal("exec.not_running", f"the node of this task of {service.name} has left the cluster")
-    if reach := _reach_on_node(running, spec_of(view, task.spec), node.description):
+    spec = spec_of(view, task.spec)
+    if reach := _reach_on_node(running, spec, node.description):
         raise _refusal(principal.name, service, reach)
+    if any(host_access_of(spec)) and CHECKS_COMMANDS_FEATURE not in node.description.features:
+        what = f"has host paths on {node.description.hostname}, whose stackd is too old to check where they lead"
+        raise _refusal(principal.name, service, _Reach(what, "ask an admin to run `stackd node upgrade`"))
 
 
 def confine_one_off(view: View, limit: StackLimit, user: str, origin: Service, spec: TaskSpec) -> TaskSpec:

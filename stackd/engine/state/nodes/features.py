@@ -21,6 +21,9 @@ receives each network before any task attached to that network.
 OVERLAY_FEATURE = "networks-span-nodes"
 """Node feature flag: the node's overlay networks connect to the other nodes that have this flag."""
 
+CHECKS_COMMANDS_FEATURE = "checks-commands"
+"""Feature flag of nodes that check a task's host paths against the allowlist of a limited user who runs a command in it."""
+
 DOCKER_CANNOT_MOUNT = "Docker cannot mount files from stackd's data directory"
 """The cause in the warning of a node whose Docker is confined, as that from the snap is."""
 

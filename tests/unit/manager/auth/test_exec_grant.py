@@ -20,6 +20,7 @@ from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL
 from stackd.engine.admit.inputs import PutUser, RaiseLevel, RecordTaskAction, Rejected, RemoveUser, StartOneOff
 from stackd.engine.orchestrate.triggered_jobs import current_run
 from stackd.engine.slots.slots import spec_of
+from stackd.engine.state.nodes.features import CHECKS_COMMANDS_FEATURE
 from stackd.engine.state.values import SYSTEM, UserRole
 from stackd.manager.auth.authorization import Authorizer
 from stackd.manager.dispatcher.exec_streams import ExecStreams
@@ -60,6 +61,7 @@ class Scene:
     async def prepare(self) -> None:
         await self.live.submit(RaiseLevel(level=FEATURE_LEVEL))
         await self.put_user(GRANT)
+        await self.describe_node("fake", CONTAINER, features=(CHECKS_COMMANDS_FEATURE,))
         for name in ("shared", "only_shop", "blog_manual"):
             await self.calls.call(CREATE_SECRET, FileRequest(name=name, data=b"1"), ANN)
         top = {"volumes": {"data": {}, "nas": {"driver_opts": NFS}}, "secrets": {"shared": {"external": True}}}
@@ -204,6 +206,15 @@ def test_one_off_command_avoids_a_node_where_it_would_have_the_hosts_network() -
         assert await scene.error(RUN_COMMAND, RunCommandRequest(name="shop_web", command=("sh",), detached=True)) is None
         (job,) = scene.live.view.one_offs_of_stack("shop")
         assert spec_of(scene.live.view, job.spec).placement.constraints == (f"node.id != {a_node(2).id}",)
+
+    play(scenario)
+
+
+def test_task_with_a_host_path_is_refused_on_a_node_of_the_previous_release() -> None:
+    async def scenario(scene: Scene) -> None:
+        await scene.describe_node("docker", CONTAINER, features=())
+        await scene.deploy_shop(volumes=["/srv/shop/uploads:/uploads"])
+        assert "host1, whose stackd is too old" in str(await scene.error(*requests_for("shop_web")[0]))
 
     play(scenario)
 
