@@ -69,7 +69,7 @@ def _error_document(line: str) -> dict[str, Any] | None:
 
 
 def _bounded(reply: dict[str, Any], dropped_lines: int, *, keeps_end: bool) -> Reply:
-    """Encode a reply with the longest lists and texts that fit. Of a log, the end is kept."""
+    """Encode a reply with the longest lists and texts that fit. Of a log and a series, the end is kept."""
     for items, characters in ((REPLY_BYTES, REPLY_BYTES), *_CUTS):
         cut = _Cut(items, characters, keeps_end, Counter({"result": dropped_lines}))
         shortened = {key: cut.apply(value, key) for key, value in reply.items()}
@@ -94,7 +94,8 @@ class _Cut:
             case dict():
                 return {key: self.apply(inner, f"{place}.{key}") for key, inner in value.items()}
             case list():
-                kept = value[-self.items :] if self.keeps_end else value[: self.items]
+                is_chronological = self.keeps_end or place.endswith(".points")
+                kept = value[-self.items :] if is_chronological else value[: self.items]
                 self.omitted[place] += len(value) - len(kept)
                 return [self.apply(inner, f"{place}[]") for inner in kept]
             case str() if len(value) > self.characters:

@@ -91,9 +91,10 @@ class Stats(Tool, frozen=True, kw_only=True):
 
     name: Annotated[_Text, Meta(description="A stack or service. Without it, all are shown.")] = ""
     since: _Time = ""
+    until: _Time = ""
 
     def words(self) -> list[str]:
-        return [*_options(since=self.since), *_names(self.name)]
+        return [*_options(since=self.since, until=self.until), *_names(self.name)]
 
 
 class Plan(Tool, frozen=True, kw_only=True):

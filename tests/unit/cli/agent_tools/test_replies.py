@@ -32,6 +32,11 @@ def test_a_long_log_keeps_its_end_and_counts_the_rest():
     assert len(reply["result"]) + reply["omitted"]["result"] == 5000
 
 
+def test_a_long_series_keeps_its_newest_points():
+    reply, _ = reply_to(json.dumps({"services": [{"points": list(range(20_000))}]}).encode())
+    assert reply["result"]["services"][0]["points"][-1] == 19_999
+
+
 def test_nested_lists_and_long_texts_are_cut_and_what_cannot_be_is_an_error():
     reply, _ = reply_to(json.dumps({"stacks": [{"text": "é" * 90_000, "tasks": list(range(9000))}]}).encode())
     assert reply["omitted"].keys() == {"result.stacks[].text (characters)", "result.stacks[].tasks"}
