@@ -11,6 +11,7 @@ from tests.manual.pages import Page
 from tests.support.builders.sources import Repository
 
 PAGE = Page("operations/access.md")
+AGENTS = Page("guides/coding-agents.md")
 LIMIT = "Limit a user to some stacks"
 AS_BEN = "env -u STACKD_DATA_DIR HOME=$HOME/ben"
 
@@ -65,6 +66,24 @@ def test_a_limited_user_deploys_only_its_stacks_and_host_names(tmp_path):
         assert "api.access.denied" in apply("blog", "blog.preview.example.org")
         assert list(user.manager.services()) == ["shop-pr-1_web"]
         assert "*.preview.example.org" in user.type(PAGE.quoted("stackd user ls"))
+
+
+@PAGE.followed("Let a team debug its stacks")
+def test_a_granted_user_runs_a_command_with_an_earlier_token(tmp_path):
+    command = "STACKD_CONTEXT=$(cat token) stackd exec shop_web true"
+    with operator_of(tmp_path) as user:
+        deploy_shop(user)
+        user.type("stackd user add ben --role deployer --stacks shop --token >token")
+        user.type(command, code=3)
+        assert "can read all secrets" in user.follow(PAGE["Let a team debug its stacks"])
+        user.type(command)
+
+
+@AGENTS.followed("Set it up")
+def test_an_agent_gets_a_viewers_context(tmp_path):
+    with operator_of(tmp_path) as user:
+        user.follow(AGENTS["Set it up", 1])
+        assert "viewer" in user.type("stackd whoami --context shop-agent")
 
 
 @pytest.mark.needs("git")

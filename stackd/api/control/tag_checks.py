@@ -11,7 +11,7 @@ MOVED, CURRENT, UNKNOWN = "moved", "current", "unknown"
 
 
 class TagCheckView(View, frozen=True, kw_only=True):
-    """Whether some `services` of one stack run the image that their tag names now.
+    """The result of checking whether some `services` of one stack run the image that their tag names now.
 
     - `state`: moved | current | unknown.
     - `is_base`: their images were built from the tag.

@@ -60,7 +60,7 @@ class TagCheckHandlers:
 
 
 def _can_move(view: View, spec: TaskSpec) -> bool:
-    """Return True if a spec names its image by a tag that somebody can push again."""
+    """Return True if a spec names its image by a tag that can be pushed again."""
     image = spec.container.image
     if "@" in image or is_built_name(image):
         return False

@@ -8,6 +8,7 @@ import pytest
 from mcp import Client, StdioServerParameters
 
 from tests.integration.commands.stacks_support import running, write_shop
+from tests.manual.pages import Page
 from tests.support.hosts.node import STACKD
 
 pytestmark = pytest.mark.needs("root", "net")
@@ -26,7 +27,8 @@ CALLS = {
 
 def converse(stackd, calls):
     """Return the listed tools, and whether each call has failed, with its reply."""
-    program, *arguments = (*stackd.node.where, *STACKD, "mcp", "--context", "../ada.json")
+    documented = json.loads(Page("guides/coding-agents.md")["Set it up", 2].text)["mcpServers"]["stackd"]["args"]
+    program, *arguments = (*stackd.node.where, *STACKD, *documented)
     server = StdioServerParameters(command=program, args=arguments, env=stackd.environment, cwd=Path.cwd())
 
     async def main():
@@ -41,6 +43,7 @@ def converse(stackd, calls):
 def deploy_and_edit(stackd):
     """Deploy the shop, and change a password that it takes from a file."""
     stackd("user add ada --role admin --out ../ada.json")
+    stackd("context add shop-agent ../ada.json")
     write_shop(env_file="shop.env")
     Path("shop.env").write_text("PASSWORD=old-swordfish\n")
     stackd("apply -f shop.yaml")

@@ -12,10 +12,9 @@ from tests.support.servers import docker_registry
 
 pytestmark = pytest.mark.needs("root", "net", "busybox", "registry")
 
-OUTDATED = "image outdated --context ./vic.json"
-
 
 def test_a_remote_viewer_learns_at_once_that_a_tag_has_moved(tmp_path, monkeypatch):
+    outdated = "image outdated --context ./vic.json"
     monkeypatch.delenv("STACKD_RESOLVE_IMAGE")
     with cluster_of(1) as cluster, chdir(tmp_path):
         cluster.form(1)
@@ -33,12 +32,12 @@ def test_a_remote_viewer_learns_at_once_that_a_tag_has_moved(tmp_path, monkeypat
             publish(b"1")
             write_shop(image=f"{registry}/shop/web:1")
             stackd("apply -f shop.yaml")
-            assert stackd(OUTDATED).out == "No tag has moved (1 tag checked).\n"
+            assert stackd(outdated).out == "No tag has moved (1 tag checked).\n"
 
             publish(b"2")
-            _, row, *_, command = stackd(OUTDATED).out.splitlines()
+            _, row, *_, command = stackd(outdated).out.splitlines()
             assert row.split() == [f"{registry}/shop/web:1", "shop_web", "moved"]
             stackd(command.strip().removeprefix("stackd "))
-            assert [check["state"] for check in stackd.items(OUTDATED)] == ["current"]
+            assert [check["state"] for check in stackd.items(outdated)] == ["current"]
 
-        assert [check["state"] for check in stackd.json(OUTDATED, code=1)["items"]] == ["unknown"]
+        assert [check["state"] for check in stackd.json(outdated, code=1)["items"]] == ["unknown"]

@@ -16,6 +16,7 @@ WITHOUT_JSON = {
     *("up", "down", "daemon", "trust", "service-unit install", "service-unit remove", "service-unit stop-tasks"),  # progress
     *("exec", "run", "cp", "image save"),  # a task's or an archive's bytes
     *("new", "schema", "completion", "secret edit", "secret encrypt", "user add", "cluster ca user"),  # the result is a file
+    "mcp",  # a protocol
 }
 
 
