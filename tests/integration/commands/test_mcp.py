@@ -5,7 +5,6 @@ import json
 from pathlib import Path
 
 import pytest
-from mcp import Client, StdioServerParameters
 
 from tests.integration.commands.stacks_support import running, write_shop
 from tests.manual.pages import Page
@@ -27,7 +26,10 @@ CALLS = {
 
 def converse(stackd, calls):
     """Return the listed tools, and whether each call has failed, with its reply."""
+    from mcp import Client, StdioServerParameters  # it takes a second, which collecting the tests shouldn't
+
     documented = json.loads(Page("guides/coding-agents.md")["Set it up", 2].text)["mcpServers"]["stackd"]["args"]
+    assert documented[0] == "mcp"
     program, *arguments = (*stackd.node.where, *STACKD, *documented)
     server = StdioServerParameters(command=program, args=arguments, env=stackd.environment, cwd=Path.cwd())
 
