@@ -18,6 +18,7 @@ DECLARED = {
     for line in (
         *PROJECT["dependencies"],
         *PROJECT["optional-dependencies"]["dns"],
+        *PROJECT["optional-dependencies"]["mcp"],
         *PROJECT["optional-dependencies"]["notify"],
     )
 }

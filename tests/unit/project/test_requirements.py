@@ -25,8 +25,8 @@ def pinned(name: str) -> dict[str, str]:
     ("name", "asked"),
     [
         ("requirements.txt", [*NEEDED, *EXTRAS["dns"], *EXTRAS["notify"]]),
-        ("requirements-dev.txt", [*NEEDED, *EXTRAS["test"], *EXTRAS["dev"]]),
-        ("requirements-lowest.txt", [*NEEDED, *EXTRAS["test"]]),
+        ("requirements-dev.txt", [*NEEDED, *EXTRAS["mcp"], *EXTRAS["test"], *EXTRAS["dev"]]),
+        ("requirements-lowest.txt", [*NEEDED, *EXTRAS["mcp"], *EXTRAS["test"]]),
     ],
 )
 def test_each_requirements_file_pins_a_matching_version_of_every_dependency(name: str, asked: list[Requirement]) -> None:
@@ -55,3 +55,7 @@ def test_production_requirements_pin_the_same_versions_as_the_dev_requirements(f
 def test_lock_for_servers_is_the_same_for_each_laptop_and_architecture() -> None:
     assert " ; " not in (ROOT / "packaging/requirements.txt").read_text(), "pip would evaluate a marker for the laptop"
     assert "platform_machine" not in (ROOT / "packaging/requirements-dev.txt").read_text(), "arm64 may need a lock of its own"
+
+
+def test_the_servers_package_does_not_have_the_sdk_for_coding_agents() -> None:
+    assert "mcp" not in pinned("requirements.txt")
