@@ -6,10 +6,12 @@ and releases the GIL.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Any
 
 from stackd.base.errors import Refused
+from stackd.base.terminal_escapes import bytes_without_escapes
 
 MAX_PATTERN_LENGTH = 1000
 
@@ -19,28 +21,39 @@ MAX_PROGRAM_SIZE = 5000
 _WHOLE_TEXT_SYNTAX = (r"\A", r"\z", r"\C", "-m")
 """Syntax whose meaning changes when lines are searched as one text."""
 
+_NAMES_ESCAPE = re.compile(r"\x1b|(?<!\\)(?:\\\\)*\\(?:x1b|x\{0*1b\}|033|33(?![0-7]))", re.IGNORECASE)
+"""Matches the ways in which a pattern writes the escape character."""
+
 
 class LinePattern:
-    """A regular expression in RE2's syntax. Raises Refused("manager.logs.pattern") if it is invalid or too large."""
+    """A regular expression in RE2's syntax. Raises Refused("manager.logs.pattern") if it is invalid or too large.
+
+    It searches lines as they are shown, without their colours, unless it names the escape character itself.
+    """
 
     def __init__(self, pattern: str) -> None:
         if len(pattern) > MAX_PATTERN_LENGTH:
             raise _invalid(f"it is longer than {MAX_PATTERN_LENGTH} characters")
         self._regex = _compile(pattern)
         self._can_join = not any(syntax in pattern for syntax in _WHOLE_TEXT_SYNTAX)
+        self._wants_escapes = _NAMES_ESCAPE.search(pattern) is not None
 
     def matching(self, lines: Sequence[bytes]) -> Iterator[int]:
         """Yield the indexes of the lines that contain a match. Lines must not contain newlines."""
         search = self._regex.search
         if not self._can_join:
-            yield from (index for index, line in enumerate(lines) if search(line))
+            yield from (index for index, line in enumerate(lines) if search(self._searched(line)))
             return
-        text, index, position = b"\n".join(lines), 0, 0  # one call per match is much cheaper than one per line
+        text = self._searched(b"\n".join(lines))  # one call per match is much cheaper than one per line
+        index = position = 0
         while index < len(lines) and (found := search(text, position)):
             start = found.start()
             index += text.count(b"\n", position, start)
             yield index
             index, position = index + 1, text.find(b"\n", start) + 1
+
+    def _searched(self, text: bytes) -> bytes:
+        return text if self._wants_escapes else bytes_without_escapes(text)
 
 
 def _compile(pattern: str) -> Any:

@@ -38,3 +38,28 @@ def test_invalid_pattern_is_refused_with_the_reason(pattern, reason):
     with pytest.raises(Refused) as caught:
         LinePattern(pattern)
     assert re.search(reason, caught.value.message)
+
+
+COLOURED = [
+    b"\x1b[1;31mERROR\x1b[0m payment declined\x1b[K",
+    b"\x1b]8;;unfinished link",
+    b"order 31\x07",
+    b"\x1b]8;;https://example.org\x1b\\receipt\x1b]8;;\x1b\\ sent",
+]
+
+
+@pytest.mark.parametrize(
+    ("pattern", "expected"),
+    [("^ERROR payment", [0]), (r"\AERROR payment", [0]), ("declined$", [0]), ("31", [2]), ("^receipt sent$", [3])],
+)
+def test_lines_are_searched_as_a_terminal_shows_them(pattern, expected):
+    assert list(LinePattern(pattern).matching(COLOURED)) == expected
+
+
+@pytest.mark.parametrize("escape", ["\x1b", r"\x1b", r"\x1B", r"\x{1b}", r"\033"])
+def test_pattern_that_names_the_escape_character_finds_a_colour(escape):
+    assert list(LinePattern(escape + r"\[1;31m").matching(COLOURED)) == [0]
+
+
+def test_search_for_the_text_of_an_escape_still_ignores_colours():
+    assert list(LinePattern(re.escape(r"got \x1b")).matching([b"\x1b[1mgot\x1b[0m \\x1b"])) == [0]
