@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from stackd.notify.commit_status import CommitStatus
     from stackd.notify.message import Notification
 
-_CHECK_OUTPUT = re.compile(r"(?<=unhealthy container): .*", re.DOTALL)
+CHECK_OUTPUT = re.compile(r"(?<=unhealthy container): .*", re.DOTALL)
 """A health check's output. Nodes of all releases append it to the task's error, which other messages quote."""
 
 
@@ -39,4 +39,4 @@ def public_status(status: CommitStatus, mask: Mask) -> CommitStatus:
 
 def public_message(message: str, mask: Mask) -> str:
     """Return a message without private values and the output of health checks."""
-    return mask(_CHECK_OUTPUT.sub("", message))
+    return mask(CHECK_OUTPUT.sub("", message))

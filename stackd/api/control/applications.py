@@ -103,6 +103,8 @@ class DeploymentRequest(Message, frozen=True, kw_only=True):
     source: str
     commit: str
     id: str = ""
+    masked: bool = False
+    """Hides the private values in excerpts of logs, for the dashboard."""
 
 
 class CommitStepView(View, frozen=True, kw_only=True):

@@ -32,6 +32,8 @@ class StackReleaseView(RevisionView, frozen=True, kw_only=True):
 
 class ReleasesRequest(Message, frozen=True, kw_only=True):
     stack: str
+    masked: bool = False
+    """Hides the private values in excerpts of logs, for the dashboard."""
 
 
 class ReleaseList(Message, frozen=True, kw_only=True):

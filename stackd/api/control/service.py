@@ -186,6 +186,8 @@ class HistoryRequest(Message, frozen=True, kw_only=True):
     entries: bool = False
     commit: str = ""
     """Selects the entries of one commit."""
+    masked: bool = False
+    """Hides the private values in excerpts of logs, for the dashboard."""
 
 
 class Revisions(Message, frozen=True, kw_only=True):

@@ -14,6 +14,8 @@ class WhyRequest(Message, frozen=True, kw_only=True):
     """
 
     name: str
+    masked: bool = False
+    """Hides the private values in excerpts of logs, for the dashboard."""
 
 
 class NodeVerdictView(View, frozen=True, kw_only=True):

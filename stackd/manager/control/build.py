@@ -20,6 +20,7 @@ from stackd.manager.control.actions import ActionHandlers
 from stackd.manager.control.applications import ApplicationHandlers
 from stackd.manager.control.dashboard import DashboardHandlers
 from stackd.manager.control.docker_api import DockerApiHandlers
+from stackd.manager.control.excerpts import mask_on_request
 from stackd.manager.control.exec import ExecHandlers
 from stackd.manager.control.handlers import DaemonHandlers, ManagerIdentity, SourceControl
 from stackd.manager.control.log_handlers import LogHandlers
@@ -162,9 +163,10 @@ class Control(DaemonHandlers):
             OneOffHandlers(writer, execs, tags),
             WhyHandlers(show),
             ApplicationHandlers(view, show),
-            DashboardHandlers(writer, identity.node_id, status.current),
+            DashboardHandlers(writer, identity.node_id, status.current, sealer.open_blob),
             BackupHandlers(view, execute, sealer, backups, surveyor),
             SignInHandlers(writer),
             IngressHandlers(view),
             SwarmMigrationHandlers(view, session_of),
         )
+        self.handlers |= mask_on_request(self.handlers, view, sealer.open_blob)

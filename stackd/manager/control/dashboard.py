@@ -40,6 +40,7 @@ from stackd.manager.auth.scope_filter import filter_dashboard
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
 from stackd.manager.views.applications.listing import application_views
+from stackd.redaction.excerpts import ExcerptMask, OpenBlob
 
 MIN_REFRESH_SECONDS = 0.4
 """Minimum time between refreshes, each of which sends a message to every viewer. A change after idle time is sent at once."""
@@ -73,13 +74,17 @@ class _CachedNode(NamedTuple):
 
 class DashboardHandlers:
     """RPC handler that streams the cluster state to the web dashboard. `status` builds the overall cluster status, given each
-    service's current problem.
+    service's current problem. `open_blob` decrypts the secrets that excerpts of logs must not show.
     """
 
-    def __init__(self, writer: Writer, node_id: NodeId, status: Callable[[views.Troubles], StatusView]) -> None:
+    def __init__(
+        self, writer: Writer, node_id: NodeId, status: Callable[[views.Troubles], StatusView], open_blob: OpenBlob
+    ) -> None:
         self._writer = writer
         self._node_id = node_id
         self._status = status
+        self._open_blob = open_blob
+        self._unmasked: DashboardSnapshot = {}
         self._snapshot: DashboardSnapshot = {}
         self._index = -1
         self._refreshed_at = self._paused_until = 0.0
@@ -176,7 +181,7 @@ class DashboardHandlers:
         return delta
 
     def _refresh(self) -> None:
-        view, before = self._writer.view, self._snapshot
+        view, before = self._writer.view, self._unmasked
         self._index = self._writer.applied.index
         tasks, touched = self._refresh_tasks(view)
         self._refresh_services(view, {task.service_id for task in touched})
@@ -195,7 +200,8 @@ class DashboardHandlers:
         }
         snapshot = {name: build_table(name, views, before) for name, views in found.items()} | {"tasks": tasks}
         if any(rows is not before.get(name) for name, rows in snapshot.items()):
-            self._snapshot = snapshot
+            self._snapshot = _masked(ExcerptMask(view, self._open_blob), snapshot, before, self._snapshot)
+            self._unmasked = snapshot
             self._deltas = {}
 
     def _refresh_tasks(self, view: View) -> tuple[Table, list[Task]]:
@@ -211,7 +217,7 @@ class DashboardHandlers:
             if task is not None:
                 self._tasks[id] = task
         self._dirty_tasks = set()
-        return update_table(self._snapshot.get("tasks", {}), shown), touched
+        return update_table(self._unmasked.get("tasks", {}), shown), touched
 
     def _stale_tasks(self, view: View) -> Iterable[TaskId]:
         """Return the tasks whose dashboard rows must be rebuilt: those that changed, and those whose service changed or whose
@@ -262,10 +268,22 @@ class DashboardHandlers:
             self._nodes[node.id] = cached
 
     def _events(self, view: View) -> Iterator[EventView]:
-        known = self._snapshot.get("events", {})
+        known = self._unmasked.get("events", {})
         for event in view.events_after(0)[-EVENTS_SHOWN:]:
             shown = known.get(str(event.seq))
             yield shown if isinstance(shown, EventView) else self._show.event(event, views.event_view)
+
+
+def _masked(
+    mask: ExcerptMask, snapshot: DashboardSnapshot, before: DashboardSnapshot, masked_before: DashboardSnapshot
+) -> DashboardSnapshot:
+    """Mask the rows that have changed since `before`. The other rows and tables stay the objects of `masked_before`."""
+    masked = dict(masked_before)
+    for name, rows in snapshot.items():
+        known = before.get(name, {})
+        if rows is not known or name not in masked:
+            masked[name] = {key: masked_before[name][key] if known.get(key) is row else mask(row) for key, row in rows.items()}
+    return masked
 
 
 def _encoded_delta(seen: DashboardSnapshot, shown: DashboardSnapshot) -> bytes:

@@ -32,6 +32,7 @@ from stackd.http.server import serve_tcp
 from stackd.manager import views
 from stackd.manager.control.applications import ApplicationHandlers
 from stackd.manager.control.dashboard import DashboardHandlers
+from stackd.manager.control.excerpts import mask_on_request
 from stackd.manager.control.services import ServiceHandlers
 from stackd.manager.control.why import WhyHandlers
 from stackd.manager.core.faults import FaultLog
@@ -206,11 +207,10 @@ class DashboardServer:
 
     async def _run(self) -> None:
         self._loop, self._stop = asyncio.get_running_loop(), asyncio.Event()
-        pictures = DashboardHandlers(self, NodeId("node1"), self._status)  # type: ignore[arg-type]  # only needs a changing view
+        pictures = DashboardHandlers(self, NodeId("node1"), self._status, _open_blob)  # type: ignore[arg-type]  # only needs a view
         applications = ApplicationHandlers(lambda: self.view, lambda: ContainedViews(self.view, self.faults))
-        calls = RpcRouter(
-            handlers_of(self, pictures, applications, WhyHandlers(lambda: ContainedViews(self.view, self.faults)))
-        )
+        handlers = handlers_of(self, pictures, applications, WhyHandlers(lambda: ContainedViews(self.view, self.faults)))
+        calls = RpcRouter(handlers | mask_on_request(handlers, lambda: self.view, _open_blob))
         self._client = _DirectClient(calls)
         async with serve_tcp(LOOPBACK, self.port, DashboardApp(self._signin)) as self.port:
             self._ready.set()
@@ -228,6 +228,10 @@ class DashboardServer:
             self._announce()
 
         asyncio.run_coroutine_threadsafe(happen(), self._loop).result(60)
+
+
+def _open_blob(sealed: bytes, _digest: str) -> bytes:
+    return sealed
 
 
 class _DirectClient:
