@@ -27,6 +27,7 @@ class TaskView(View, frozen=True, kw_only=True):
     - `revision`: the commit of its service. `file` and `line` locate that commit's change to the service.
     - `current`: the task matches the service's current spec.
     - `canary`: the task runs, or ran, beside an old task to test an update.
+    - `run`: for a job's task, the number of its run.
     """
 
     id: str
@@ -56,6 +57,7 @@ class TaskView(View, frozen=True, kw_only=True):
     line: int = 0
     current: bool = False
     canary: bool = False
+    run: int = 0
 
 
 class CanaryView(View, frozen=True, kw_only=True):

@@ -38,7 +38,13 @@ def run_details(runs: RunsView | None, now: Instant) -> dict[str, str]:
         "Schedule": f"{runs.schedule} ({runs.time_zone})" if runs.schedule else "",
         "Last run": last_run(runs, now) + (f": {run.message}" if run is not None and run.message else ""),
         "Next run": next_run(runs, now) + (f" ({runs.next_at})" if runs.next_at else ""),
+        **{f"Failed run {failed.number}": _failure(failed) for failed in runs.failed},
     }
+
+
+def _failure(run: RunView) -> str:
+    output = f"; see `stackd logs {run.failed_tasks[-1]}`" if run.failed_tasks else ""
+    return f"{run.started_at}, {run.message}{output}"
 
 
 def _duration(run: RunView, now: Instant) -> str:

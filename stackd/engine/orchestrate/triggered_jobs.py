@@ -31,6 +31,10 @@ from stackd.spec.stack import ServiceMode
 PLACEMENT_TIMEOUT = Duration(30 * SECOND)
 """Time after which a one-off command fails if no node can take it. A user is waiting for it."""
 
+FAILED_RUNS_KEPT = 10
+FAILED_TASKS_KEPT = 5
+"""Limits on what a job remembers of its failures, all of which is written again with each run."""
+
 
 def current_run(service: Service) -> Run | None:
     return service.runs.current if service.runs is not None else None
@@ -196,7 +200,12 @@ def _finish(draft: Draft, service: Service, run: Run, unfinished: list[Task]) ->
     elif ended:
         status = next((one for one in reversed(ended) if one.exit_code), ended[-1])
         run = replace(run, exit_code=status.exit_code, last_lines=status.last_lines)
-    put_runs(draft, service, current=None, last=run, skipped=0)
+    failed = (service.runs or Runs()).failed
+    if run.has_failed:
+        started = [task.id for task in unfinished if task.node_id]
+        run = replace(run, failed_tasks=tuple(started[-FAILED_TASKS_KEPT:]))
+        failed = (*failed, run)[-FAILED_RUNS_KEPT:]
+    put_runs(draft, service, current=None, last=run, skipped=0, failed=failed)
     message = run.message or f"completed in {_duration(run.finished_at - run.started_at)}"
     draft.event("job.failed" if run.has_failed else f"job.{run.result}", service.name, message, stack=service.stack)
 

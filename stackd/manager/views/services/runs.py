@@ -71,6 +71,7 @@ def runs_view(view: View, service: Service) -> RunsView | None:
         next_at=rfc3339(next_at or Instant(0)),
         skipped=runs.skipped,
         one_off_of=service.one_off.service if service.one_off is not None else "",
+        failed=tuple(_run_view(run, run.message) for run in reversed(runs.failed)),
     )
 
 
@@ -82,6 +83,9 @@ def _run_view(run: Run, message: str) -> RunView:
         scheduled_for=rfc3339(run.due),
         exit_code=run.exit_code,
         message=message,
+        number=run.iteration,
+        failed_tasks=run.failed_tasks,
+        last_lines=run.last_lines,
     )
 
 

@@ -50,6 +50,7 @@ def task_view(view: View, task: Task) -> TaskView:
         file=file,
         line=line,
         canary=task.is_canary,
+        run=task.iteration,
         current=service is not None and task.spec == service.spec,
     )
 

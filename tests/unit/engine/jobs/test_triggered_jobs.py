@@ -17,6 +17,7 @@ from stackd.engine.admit.inputs import (
     StartRun,
     StopRun,
 )
+from stackd.engine.orchestrate.triggered_jobs import FAILED_RUNS_KEPT
 from stackd.engine.state.model.runs import RunResult
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState
@@ -117,6 +118,7 @@ def test_timeout_stops_a_job_run_after_a_leader_change_and_the_run_is_not_retrie
     cluster.new_leader()
     last = finished(cluster)
     assert (last.result, last.message) == (RunResult.TIMED_OUT, "timed out after 5.0s")
+    assert runs(cluster).failed == (last,)
     assert [cluster.state(task) for task in cluster.tasks()] == [TaskState.SHUTDOWN]
 
 
@@ -255,3 +257,18 @@ def test_scaling_a_job_back_during_its_run_cancels_the_queued_scaling() -> None:
     for replicas in (0, 1):
         cluster.submit(ScaleService(name=JOB, replicas=replicas, principal=TEST_USER))
     assert cluster.service().submitted.settings.replicas == 1
+
+
+def test_job_remembers_its_latest_failed_runs_after_their_tasks_are_gone() -> None:
+    cluster = with_job("slow")
+    failed_tasks = []
+    for number, state in enumerate([TaskState.FAILED] * (FAILED_RUNS_KEPT + 1) + [TaskState.COMPLETE] * 6):
+        cluster.submit(BY_HAND)
+        cluster.until(lambda: bool(cluster.running()))
+        (task,) = cluster.running()
+        cluster.report(task, state, last_lines=(f"output {number}",))
+        if finished(cluster).has_failed:
+            failed_tasks.append(((task.id,), (f"output {number}",)))
+    cluster.restore()
+    assert [(run.failed_tasks, run.last_lines) for run in runs(cluster).failed] == failed_tasks[1:]
+    assert runs(cluster).failed[-1].failed_tasks[0] not in cluster.view.tasks
