@@ -94,4 +94,4 @@ def _matching(parts: Sequence[FilePart], log_format: LogFormat, matcher: LineMat
         if not times or max(times) < since or min(times) > until:
             yield []
         else:
-            yield [found for found in map(line, matcher.matching(texts)) if since <= found.at <= until]
+            yield list(filter(matcher.covers, map(line, matcher.matching(texts))))

@@ -58,7 +58,9 @@ class NodeLogs:
         """Yield the log lines of one task that match the request. Raises StackdError, for example if the task was never on this
         node.
         """
-        matcher = LineMatcher(LogFilter(since_ns=request.since_ns, until_ns=request.until_ns, grep=request.grep))
+        matcher = LineMatcher(
+            LogFilter(since_ns=request.since_ns, until_ns=request.until_ns, grep=request.grep, only_stderr=request.only_stderr)
+        )
         runner = self._tasks.runner(request.task_id)
         if runner is not None and is_terminal(runner.status.state) and (archived := await self._archived_of(runner)):
             blocks = in_search_thread(scan(archived[0].files, matcher, request.tail))  # its container went to free space

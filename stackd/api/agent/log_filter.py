@@ -1,4 +1,4 @@
-"""Filtering of a task's log by time and pattern. The node's agent filters, or the manager if the agent's version can't."""
+"""Filtering of a task's log by time, stream and pattern. The node's agent filters, or the manager if the agent's version can't."""
 
 from __future__ import annotations
 
@@ -32,9 +32,14 @@ class LineMatcher:
     def __init__(self, wanted: LogFilter) -> None:
         self.since = Instant(wanted.since_ns)
         self.until = Instant(wanted.until_ns or 1 << 64)
-        self.needs_scan = bool(wanted.grep or wanted.until_ns)
+        self.needs_scan = bool(wanted.grep or wanted.until_ns or wanted.only_stderr)
         """True if the filter is more than what `ReadLog` can do by itself."""
         self._pattern = LinePattern(wanted.grep) if wanted.grep else None
+        self._only_stderr = wanted.only_stderr
+
+    def covers(self, line: LogLine) -> bool:
+        """Return True if a line is in the time range, and of a wanted stream."""
+        return self.since <= line.at <= self.until and (line.stream == "stderr" or not self._only_stderr)
 
     def matching(self, texts: Sequence[bytes]) -> Iterable[int]:
         """Return the indexes of the log lines in `texts` that match the pattern. This may be slow, so call it in the thread
@@ -43,8 +48,8 @@ class LineMatcher:
         return range(len(texts)) if self._pattern is None else self._pattern.matching(texts)
 
     async def select(self, block: Sequence[LogLine]) -> list[LogLine]:
-        """Return the lines that are in the time range and match the pattern."""
-        lines = [line for line in block if self.since <= line.at <= self.until]
+        """Return the lines that are covered and match the pattern."""
+        lines = list(filter(self.covers, block))
         if self._pattern is None or not lines:
             return lines
         found = self.matching([line.line for line in lines])

@@ -18,7 +18,7 @@ stream that many more. A stalled reader therefore pauses only its own stream.
 
 class LogRequest(Record, tag="log-request"):
     """Request to stream a task's log to the manager. `request` identifies the stream, and a `tail` of -1 means all lines. The
-    agent sends `LogBlock`s. See `LogFilter` for `until_ns` and `grep`.
+    agent sends `LogBlock`s. See `LogFilter` for `until_ns`, `grep` and `only_stderr`.
     """
 
     request: int
@@ -31,6 +31,7 @@ class LogRequest(Record, tag="log-request"):
     blocks: bool = False  # unused, but positional
     until_ns: int = 0
     grep: str = ""
+    only_stderr: bool = False
 
 
 class LogLine(Record):
@@ -88,13 +89,15 @@ class LogSelector(Record):
 
 class LogFilter(Record):
     """Selects lines from each task's log. A line must be between `since_ns` and `until_ns` (0: no limit) and match the regular
-    expression `grep`. Only the last `tail` such lines are returned (-1: all).
+    expression `grep`. Only the last `tail` such lines are returned (-1: all). Nodes of the previous release ignore
+    `only_stderr`.
     """
 
     tail: int = -1
     since_ns: int = 0
     until_ns: int = 0
     grep: str = ""
+    only_stderr: bool = False
 
 
 class LogSearch(Record, tag="log-search"):

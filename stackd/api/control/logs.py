@@ -28,6 +28,8 @@ class LogsRequest(Message, frozen=True, kw_only=True):
     until_ns: int = 0
     grep: str = ""
     skip_removed: bool = False
+    only_stderr: bool = False
+    """Spares the transfer of stdout. The previous release sends it anyway."""
 
 
 LOGS: Streaming[LogsRequest, LogLines] = Streaming(

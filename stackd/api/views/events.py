@@ -31,3 +31,5 @@ class LogLineView(View, frozen=True, kw_only=True):
     stream: str
     line: str
     warning: str = ""
+    task_id: str = ""
+    """Tells apart the tasks that have had the same name, such as the runs of a job."""

@@ -144,7 +144,12 @@ def _lines(lines: Iterable[tuple[int, LogTask, str, bytes]]) -> LocalLogLines:
     views = []
     for at, task, stream, data in lines:
         one = LogLineView(
-            at=rfc3339(Instant(at)), task=_short_name(task), node="", stream=stream, line=data.decode(errors="replace")
+            at=rfc3339(Instant(at)),
+            task=_short_name(task),
+            node="",
+            stream=stream,
+            line=data.decode(errors="replace"),
+            task_id=task.id,
         )
         views.append(replace(one, stream="stderr", line="", warning=one.line) if stream == WARNING else one)
     return LocalLogLines(items=tuple(views))

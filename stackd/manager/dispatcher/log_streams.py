@@ -40,7 +40,15 @@ class LogStreamTable(RequestTable[Sequence[LogLine] | LogResults | None]):
         self._request = request
 
     async def read(
-        self, task_id: TaskId, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
+        self,
+        task_id: TaskId,
+        *,
+        follow: bool,
+        tail: int,
+        since: Instant,
+        until: int = 0,
+        grep: str = "",
+        only_stderr: bool = False,
     ) -> AsyncGenerator[Sequence[LogLine]]:
         """Yield a task's log in blocks. Raises Unavailable if the agent reports an error or disconnects."""
         stream = self.open()
@@ -54,6 +62,7 @@ class LogStreamTable(RequestTable[Sequence[LogLine] | LogResults | None]):
                 since_ns=since,
                 until_ns=until,
                 grep=grep,
+                only_stderr=only_stderr,
             )
         )
         try:

@@ -74,3 +74,9 @@ def test_tail_of_an_archived_log_takes_the_same_steps_for_any_size(tmp_path, log
         assert texts(blocks) == [f"{number:04}" for number in range(count - 10, count)]
         steps.add(len(blocks))
     assert len(steps) == 1
+
+
+def test_only_stderr_finds_lines_before_the_tail_of_stdout(tmp_path):
+    (tmp_path / "log").write_text(json_entry(1, "oh\n", "stderr") + "".join(json_entry(at, "fine\n") for at in range(2, 30)))
+    matcher = LineMatcher(LogFilter(only_stderr=True))
+    assert texts(reader.scan(LogFiles(tmp_path / "log", LogFormat.JSON), matcher, 3)) == ["oh"]
