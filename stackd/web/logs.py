@@ -39,13 +39,22 @@ MAX_READERS = 256
 """Maximum number of readers on one server, which limits the memory of their lines."""
 
 
+Milliseconds = Annotated[int, msgspec.Meta(ge=0, lt=2**63 // MILLISECOND)]
+"""A time as the page's scripts count it."""
+
+
 class LogQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """A pane's filters. `search` is plain text, in any case. A pane that resumes gives the time of its first line."""
+    """A pane's filters. `search` is plain text, in any case. A pane that resumes gives the time of its first line
+    as `since_ms`. A pane about the past has a period that begins at `from_ms`, or doesn't `follow`.
+    """
 
     name: str
     search: str = ""
     only_stderr: bool = False
-    since_ms: Annotated[int, msgspec.Meta(ge=0, lt=2**63 // MILLISECOND)] = 0
+    since_ms: Milliseconds = 0
+    from_ms: Milliseconds = 0
+    until_ms: Milliseconds = 0
+    follow: bool = True
 
 
 class LogUpdate(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -94,7 +103,7 @@ class LogReader:
 
     async def _run(self) -> None:
         try:
-            await (self._search() if self._query.search else self._follow())
+            await (self._search() if self._query.search or self._query.only_stderr else self._follow())
         except StackdError as error:
             self._failure = error.message
         except Exception:  # a bug must not look like the end of the log
@@ -102,16 +111,18 @@ class LogReader:
             self._failure = "internal error"
 
     async def _follow(self) -> None:
-        request = LogsRequest(name=self._query.name, follow=True, tail=TAIL, skip_removed=True)
-        if since := self._query.since_ms * MILLISECOND:  # what the pane has missed may be from a task that is gone by now
-            request = msgspec.structs.replace(request, tail=LINES_KEPT, since_ns=since, skip_removed=False)
+        query = self._query
+        since = max(query.since_ms, query.from_ms) * MILLISECOND
+        request = msgspec.structs.replace(_request_of(query), follow=query.follow, tail=LINES_KEPT, since_ns=since)
+        if query.follow and not since:  # any other pane may want the lines of a task that is gone by now
+            request = msgspec.structs.replace(request, tail=TAIL, skip_removed=True)
         async with aclosing(self._read(request)) as blocks:
             async for lines in blocks:
                 self._add(lines)
 
     async def _search(self) -> None:
         """Search all that the nodes store, as `stackd logs --grep` does, and then follow the new matches."""
-        request = LogsRequest(name=self._query.name, grep=f"(?i){re.escape(self._query.search)}")
+        request = _request_of(self._query)
         stored: list[LogLineView] = []
         total = 0
         async with aclosing(self._read(request)) as blocks:
@@ -120,11 +131,13 @@ class LogReader:
                 total += len(lines)
         self._add(stored)
         self._found = total
+        if not self._query.follow:
+            return
 
         # The second read overlaps the first, so that no line is lost between them. Times are given in whole milliseconds.
         counted = Counter(stored)
         since = parse_timestamp(oldest) + MILLISECOND if total > len(stored) and (oldest := stored[0].at) else 0
-        request = msgspec.structs.replace(request, follow=True, since_ns=since, skip_removed=True)
+        request = msgspec.structs.replace(request, follow=True, since_ns=max(since, request.since_ns), skip_removed=True)
         async with aclosing(self._read(request)) as blocks:
             async for lines in blocks:
                 for line in lines:
@@ -150,6 +163,17 @@ class LogReader:
         """Keep the newest lines by their time. The tasks' past lines arrive one task after another."""
         self._lines.sort(key=lambda line: line.at or "")
         del self._lines[:-LINES_KEPT]
+
+
+def _request_of(query: LogQuery) -> LogsRequest:
+    """Return the request for all stored lines that pass a pane's filters."""
+    return LogsRequest(
+        name=query.name,
+        grep=f"(?i){re.escape(query.search)}" if query.search else "",
+        only_stderr=query.only_stderr,
+        since_ns=query.from_ms * MILLISECOND,
+        until_ns=query.until_ms * MILLISECOND,
+    )
 
 
 class LogReaders:

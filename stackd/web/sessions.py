@@ -89,6 +89,7 @@ class SessionStore:
     def __init__(self, address: DashboardAddress, seconds: Callable[[], float], shared: SharedSessions | None = None) -> None:
         self._shared = shared
         self.base_path = address.base_path or _secret()
+        self.sign_in_hint = address.sign_in_hint
         self._address = address
         self._seconds = seconds
         self._invitations: dict[str, _Grant] = {}

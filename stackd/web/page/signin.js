@@ -26,7 +26,8 @@ if (code.startsWith('/')) {
   if (response?.ok) location.replace(await response.text());
   else say(response ? await response.text() : 'Cannot reach the dashboard server. Check that `stackd ui` is still running.');
 } else if (location.protocol !== 'https:') {
-  say('To sign in, open the link printed by `stackd ui`.');
+  const response = await fetch('/sign-in-hint').catch(() => null);
+  say(response?.ok ? `To sign in, ${await response.text()}.` : 'Cannot reach the dashboard server.');
 } else {
   const response = await fetch('/page/', { method: 'HEAD' }).catch(() => null);
   if (response?.status === 403) say('To sign in, run `stackd ui login`, or ask an admin for a link from `stackd ui invite`.');

@@ -133,6 +133,12 @@ class Browser:
             time.sleep(0.1)
         return shown
 
+    def wait_until_gone(self, text: str, seconds: float = 20.0) -> None:
+        until = time.monotonic() + seconds
+        while text in (shown := self.text()):
+            assert time.monotonic() < until, f"the page still has {text!r}:\n{shown}"
+            time.sleep(0.1)
+
     def disable_cache(self) -> None:
         self._call("Network.setCacheDisabled", cacheDisabled=True)
 

@@ -79,6 +79,9 @@ class DashboardServer:
         self.approvals: list[Any] = []
         self.build_logs: dict[BuildLogView, list[str]] = {}
         self.followed_logs = 0
+        self.log_requests: list[LogsRequest] = []
+        self.failure: StackdError | None = None
+        """What each new call raises, as in an outage."""
         self.host = LOOPBACK
         """The name in the dashboard's address."""
         self._role = role
@@ -123,6 +126,7 @@ class DashboardServer:
 
     @handles(LOGS)
     async def logs(self, request: LogsRequest, caller: Caller) -> AsyncIterator[tuple[LogLineView, ...]]:
+        self.log_requests.append(request)
         at = "2026-05-01T12:00:00.000Z"
         yield tuple(
             LogLineView(at=at, task=f"{request.name}.1", node="host1", stream="stderr", line=line) for line in self._lines
@@ -211,7 +215,7 @@ class DashboardServer:
         applications = ApplicationHandlers(lambda: self.view, lambda: ContainedViews(self.view, self.faults))
         handlers = handlers_of(self, pictures, applications, WhyHandlers(lambda: ContainedViews(self.view, self.faults)))
         calls = RpcRouter(handlers | mask_on_request(handlers, lambda: self.view, _open_blob))
-        self._client = _DirectClient(calls)
+        self._client = _DirectClient(calls, self)
         async with serve_tcp(LOOPBACK, self.port, DashboardApp(self._signin)) as self.port:
             self._ready.set()
             await self._stop.wait()
@@ -237,13 +241,18 @@ def _open_blob(sealed: bytes, _digest: str) -> bytes:
 class _DirectClient:
     """A cluster client that calls the handlers directly, as the local root user."""
 
-    def __init__(self, calls: RpcRouter) -> None:
+    def __init__(self, calls: RpcRouter, server: DashboardServer) -> None:
         self._calls = calls
+        self._server = server
 
     async def call(self, method: Any, request: Any) -> Any:
+        if self._server.failure is not None:
+            raise self._server.failure
         return await self._calls.call(method, request, local(0))
 
     def stream(self, method: Any, request: Any) -> Any:
+        if self._server.failure is not None:
+            raise self._server.failure
         return self._calls.stream(method, request, local(0))
 
 

@@ -2,7 +2,7 @@
 
 import { h, patch } from './dom.js';
 import { planDetails } from './forecasts.js';
-import { post } from './requests.js';
+import { post, untilAnswered } from './requests.js';
 import { clusterName, state, updates } from './store.js';
 import { shortHash } from './format.js';
 
@@ -132,7 +132,8 @@ const ACTIONS = {
   },
 };
 
-/** Return the button for an action. If the user's role is insufficient, it is disabled and its tooltip says why. */
+/** Return the button for an action. If the user's role is insufficient, it is disabled, and says why in its tooltip
+ *  and, for a touch screen, when it is pressed. */
 export function actionButton(name, params, label = ACTIONS[name].label) {
   const action = ACTIONS[name],
     allowed = RANK[state.me.role] >= RANK[action.role];
@@ -143,11 +144,20 @@ export function actionButton(name, params, label = ACTIONS[name].label) {
       key: name,
       type: 'button',
       'aria-disabled': allowed ? null : 'true',
-      title: allowed ? null : `Requires the ${action.role} role; your role is ${state.me.role}`,
-      onclick: () => allowed && confirmAction(name, params),
+      title: allowed ? null : refusal(action),
+      onclick: () => (allowed ? confirmAction(name, params) : explainRefusal(action)),
     },
     label,
   );
+}
+
+const refusal = ({ role }) => `Requires the ${role} role; your role is ${state.me.role || 'unknown until the cluster answers'}`;
+
+function explainRefusal(action) {
+  const dialog = document.getElementById('dialog');
+  const close = h('p.actions', {}, h('button.strong', { type: 'submit' }, 'Close'));
+  patch(dialog, h('form', { key: 'refusal', method: 'dialog' }, h('h2', { id: 'dialog-title' }, refusal(action)), close));
+  dialog.showModal();
 }
 
 /** Render the field for a number of replicas. `onChange` gets undefined for anything else. */
@@ -231,13 +241,18 @@ function confirmAction(name, params) {
         ),
       ),
     );
-  const loadPlan = async (fieldError, commit = body().commit) => {
+  const loadPlan = (fieldError, commit = body().commit) => {
     const request = ++requests;
     plan = fieldError ? { error: fieldError } : undefined;
     show();
     if (fieldError) return;
-    const found = await post('plan/' + name, { ...body(), commit });
-    if (request !== requests || !isShown()) return;
+    untilAnswered(
+      () => post('plan/' + name, { ...body(), commit }),
+      () => request === requests && isShown(),
+      showPlan,
+    );
+  };
+  const showPlan = (found) => {
     plan = found;
     if (error === plan.error || plan.code === 'revision.stale') error = undefined;
     if (plan.origin) params = { ...params, origin: plan.origin };
@@ -277,6 +292,7 @@ function confirmAction(name, params) {
     if (awaited !== params.commit || !plan?.lines) loadPlan(!awaited && 'No commit waits for an approval any more.', awaited);
   };
   if (action.awaited && !params.stack) updates.addEventListener('change', followAwaited);
-  loadPlan();
+  show();
   dialog.showModal();
+  loadPlan();
 }

@@ -9,6 +9,7 @@ import { nodesView } from './nodes.js';
 import { overviewView } from './overview.js';
 import { clusterStatus } from './problems.js';
 import { post } from './requests.js';
+import { runView } from './runs.js';
 import { openSearch } from './search.js';
 import { stackView } from './stack.js';
 import { cluster, clusterName, connect, state } from './store.js';
@@ -24,6 +25,7 @@ const VIEWS = {
   history: ['History', historyView],
   events: ['Events', eventsView],
   stack: ['', stackView, (stack) => stack],
+  run: ['', runView, (service, number) => number],
   deployment: ['', deploymentView, (source, commit, id) => commit || id],
 };
 
@@ -57,7 +59,16 @@ function route() {
 
 const notFoundView = () => [h('h1', { key: 'gone' }, 'Page not found'), h('p', { key: 'back' }, h('a', { href: '#/' }, 'Back to the overview'))];
 
+/** Stands in for every view while nothing is known, because an empty list would say that there is nothing. */
+const unknownView = () => [
+  h('h1', { key: 'unknown' }, 'Not available'),
+  h('p', { key: 'reason' }, hasNoAccess() ? 'You no longer have access to this cluster.' : "The cluster can't be reached. This page loads as soon as it answers."),
+];
+
+const hasNoAccess = () => Boolean(state.authError || state.denied);
+
 function findView(name, parts) {
+  if (!state.lastUpdate) return state.live === 'lost' ? unknownView : () => h('p.loading', {}, 'Loading…');
   if (!Object.hasOwn(VIEWS, name)) return notFoundView;
   const [, view, isComplete] = VIEWS[name];
   return !isComplete || isComplete(...parts) ? view : notFoundView;
@@ -81,7 +92,11 @@ function scheduleRender() {
 
 /** Schedule a throttled render after a server update. In a hidden tab, update only the title and icon. */
 function onUpdate() {
-  if (document.hidden) updateTitle();
+  if (hasNoAccess()) {
+    ui.results.clear();
+    document.getElementById('dialog').close();
+    render(); // also in a hidden tab
+  } else if (document.hidden) updateTitle();
   else renderTimer ||= setTimeout(scheduleRender, lastRender + RENDER_INTERVAL - performance.now());
 }
 
@@ -132,7 +147,7 @@ function header(current) {
             ]
           : [icon('idle'), state.live],
     ),
-    h('p.me', { title: 'Role: ' + state.me.role }, h('span', {}, state.me.name), ' ', h('button.plain', { type: 'button', onclick: signOut }, 'Sign out')),
+    h('p.me', { title: 'Role: ' + (state.me.role || 'unknown') }, h('span', {}, state.me.name), ' ', h('button.plain', { type: 'button', onclick: signOut }, 'Sign out')),
     state.lost && h('p.lost', { role: 'status' }, state.lost),
   ];
 }

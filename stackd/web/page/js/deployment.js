@@ -7,7 +7,7 @@ import { pipeline, pipelines } from './delivery.js';
 import { h } from './dom.js';
 import { eventText, shortenHashes } from './events.js';
 import { planDetails } from './forecasts.js';
-import { ago, authorOf, badge, clock, duration, endingOf, evidence, ownResult, plural, principalName, shortHash, showAllButton, survivors, verdictBadge, withCode } from './format.js';
+import { ago, authorOf, badge, dateAndClock, duration, endingOf, evidence, ownResult, plural, principalName, shortHash, showAllButton, survivors, verdictBadge, withCode } from './format.js';
 import { redeployButton, stackLines } from './history.js';
 import { deploymentHref, deploymentLink, externalLink, forgeLink } from './links.js';
 import { rollout } from './overview.js';
@@ -29,7 +29,7 @@ export function deploymentView(ui, name = '', commit = '', id = '') {
   const plan = found.waiting_commit && planSection(ui, name, found.waiting_commit);
   if (!revision)
     return [
-      h('header.title', { key: 'none' }, h('h1', {}, `No deployment of ${shortHash(commit)} yet`), h('p.actions', {}, approve)),
+      h('header.title', { key: 'none' }, h('h1', {}, found.error ? `Deployment ${shortHash(commit)} is not available` : `No deployment of ${shortHash(commit)} yet`), h('p.actions', {}, approve)),
       plan || h('p.wide', { key: 'why' }, found.error ?? NOT_SEEN),
       present,
     ];
@@ -189,7 +189,7 @@ function timeline(revision) {
   const events = [...state.events.values()].filter(
     (event) => services.has(event.subject) && /^(rollout|canary|run|job)\./.test(event.kind) && event.at >= start && (!end || event.at <= end),
   );
-  const step = (at, ...text) => h('li', {}, h('time.muted', { datetime: at }, clock(at)), h('span', {}, text));
+  const step = (at, ...text) => h('li', {}, h('time.muted', { datetime: at }, dateAndClock(at)), h('span', {}, text));
   return h(
     'section',
     { key: 'timeline' },

@@ -1,6 +1,7 @@
 // The Events view: the cluster's event log, with filters and search.
 
 import { h } from './dom.js';
+import { failureLink } from './runs.js';
 import { state } from './store.js';
 import { ago, principalName, withCode, withImageLabels } from './format.js';
 
@@ -80,7 +81,7 @@ export function eventsView(ui) {
             h('span.muted', {}, ago(event.at)),
             h('span.kind', {}, eventLabel(event)),
             h('b', {}, shortenHashes(event.subject)),
-            h('span', {}, withCode(shortenHashes(event.message)), event.count > 1 && h('strong', {}, `, ${event.count} times`)),
+            h('span', {}, withCode(shortenHashes(event.message)), event.count > 1 && h('strong', {}, `, ${event.count} times`), failureLink(event)),
             h('span.muted', {}, principalName(event.principal)),
           ),
         ),

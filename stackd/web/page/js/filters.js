@@ -3,7 +3,7 @@
 import { h } from './dom.js';
 import { problems, state } from './store.js';
 
-const query = () => new URLSearchParams(location.hash.split('?')[1]);
+export const query = () => new URLSearchParams(location.hash.split('?')[1]);
 const distinct = (values) => [...new Set(values)].filter(Boolean).sort();
 
 const CHOICES = {
@@ -27,11 +27,14 @@ export const stackPasses = (stack) =>
 
 export const sourcePasses = (name) => passes('source', name) && passes('environment', state.sources.get(name)?.environment ?? '');
 
-function setFilter(name, value) {
+/** Return the view's address with another value for a filter. */
+export function filteredHref(name, value) {
   const next = query();
   value ? next.set(name, value) : next.delete(name);
-  location.hash = (location.hash.split('?')[0] || '#/') + (next.size ? '?' + next : '');
+  return (location.hash.split('?')[0] || '#/') + (next.size ? '?' + next : '');
 }
+
+export const setFilter = (name, value) => (location.hash = filteredHref(name, value));
 
 function menu(name) {
   const chosen = query().get(name) ?? '',

@@ -2,7 +2,7 @@
 
 import { h, patch } from './dom.js';
 import { ago, withCode, withImageLabels } from './format.js';
-import { get } from './requests.js';
+import { get, untilAnswered } from './requests.js';
 
 /** The commands that the cluster advises, and the buttons that do the same. */
 const BUTTONS = [
@@ -39,7 +39,7 @@ const lossDetails = (loss) =>
 /** Return a button that shows what would not come back if a node were lost. */
 export const lossButton = (node) => h('button', { key: 'loss', type: 'button', onclick: () => openLoss(node) }, 'Simulate its loss…');
 
-async function openLoss(node) {
+function openLoss(node) {
   const dialog = document.getElementById('dialog');
   const show = (loss) =>
     patch(
@@ -55,7 +55,10 @@ async function openLoss(node) {
     );
   show();
   dialog.showModal();
-  const form = dialog.firstChild,
-    loss = await get('node-loss', { node });
-  if (dialog.firstChild === form) show(loss);
+  const form = dialog.firstChild;
+  untilAnswered(
+    () => get('node-loss', { node }),
+    () => dialog.open && dialog.firstChild === form,
+    show,
+  );
 }

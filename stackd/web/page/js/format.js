@@ -3,6 +3,8 @@
 import { h } from './dom.js';
 import { imageLabels, now, slotsByService, state } from './store.js';
 
+export const NOT_FOR_LIMITED = 'Not available to a user who is limited to some stacks.';
+
 const UNITS = [
   [86400, 'day', 'days'],
   [3600, 'h', 'h'],
@@ -31,7 +33,9 @@ function refreshTime(time) {
 
 setInterval(() => document.hidden || document.querySelectorAll('time[data-after]').forEach(refreshTime), 1000);
 
-export const clock = (at) => new Date(at).toLocaleTimeString([], { hour12: false });
+const DATE_AND_CLOCK = new Intl.DateTimeFormat([], { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
+export const dateAndClock = (at) => DATE_AND_CLOCK.format(new Date(at));
+export const exactTime = (at) => h('time', { datetime: new Date(at).toISOString() }, dateAndClock(at));
 export const day = (at) => h('time', { datetime: at, title: new Date(at).toLocaleString() }, at.slice(0, 10));
 
 export function bytes(count) {

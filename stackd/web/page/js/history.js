@@ -18,7 +18,7 @@ function findHistory(ui) {
   if (!found) return undefined;
   const revisions = found.items ?? [...state.revisions.values()].sort((a, b) => (a.deployed_at < b.deployed_at ? 1 : -1));
   const entries = (found.entries ?? revisions.map(entryOfRevision)).filter((entry) => !entry.newer || entry.builds?.length);
-  return { entries, revisions: new Map(revisions.map((revision) => [revision.id, revision])) };
+  return { entries, error: found.error, revisions: new Map(revisions.map((revision) => [revision.id, revision])) };
 }
 
 const entryOfRevision = (revision) => ({
@@ -62,10 +62,12 @@ export function historyView(ui) {
       result(entry),
     );
   const title = h('header.title', { key: 'title' }, h('h1', {}, 'History'), filterMenus('environment', 'source'));
-  if (!entries.length) return [title, h('p', { key: 'why' }, 'No recent deployments.')];
+  const failure = found.error && h('p.error-message', { key: 'failure' }, `The whole history is not available: ${found.error}`);
+  if (!entries.length) return [title, failure || h('p', { key: 'why' }, 'No recent deployments.')];
   const headers = h('p.rows.column-headers', { 'aria-hidden': 'true' }, ['From', 'To', 'Revision', 'Result'].map((text) => h('span', {}, text)));
   return [
     title,
+    failure,
     h(
       'div.columns.even',
       { key: 'columns' },

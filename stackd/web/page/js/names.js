@@ -2,7 +2,7 @@
 
 import { h } from './dom.js';
 import { problemSection } from './problems.js';
-import { cluster, now, problems } from './store.js';
+import { cluster, isLimited, now, problems } from './store.js';
 import { day, labelled, serviceLink, table, withCode } from './format.js';
 
 export function namesView() {
@@ -10,7 +10,7 @@ export function namesView() {
   return [
     h('header.title', { key: 'title' }, h('h1', {}, 'Host names'), h('p.muted', {}, 'Traffic figures cover the last minute.')),
     problemSection((problem) => ['name', 'certificate', 'errors'].includes(problem.kind) || routes.some((route) => route.name === problem.subject)),
-    routeTable(routes) || h('p', { key: 'none' }, withCode('No service has a host name. Add one with `x-stackd: {route: HOST:PORT}`.')),
+    routeTable(routes) || h('p', { key: 'none' }, isLimited() ? 'None of your services' : 'No service', withCode(' has a host name. Add one with `x-stackd: {route: HOST:PORT}`.')),
   ];
 }
 

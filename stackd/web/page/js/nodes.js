@@ -5,12 +5,14 @@ import { h, memo } from './dom.js';
 import { lossButton } from './forecasts.js';
 import { problemSection } from './problems.js';
 import { polled } from './requests.js';
-import { problems, slotsByService, state, tasksByNode } from './store.js';
-import { bytes, icon, plural, slotStatus, unscopedName } from './format.js';
+import { cluster, isLimited, problems, slotsByService, state, tasksByNode } from './store.js';
+import { NOT_FOR_LIMITED, bytes, icon, plural, slotStatus, unscopedName } from './format.js';
 
 const USAGE_REFRESH_MS = 5000;
 
 export function nodesView(ui) {
+  if (isLimited())
+    return [h('header.title', { key: 'title' }, h('h1', {}, plural(cluster().nodes, 'node'))), h('p', { key: 'limited' }, NOT_FOR_LIMITED)];
   const measured = polled(ui, 'host-usage', () => USAGE_REFRESH_MS);
   const usage = new Map((measured?.items ?? []).map((host) => [host.node_id, host]));
   const nodes = [...state.nodes.values()].sort((a, b) => (a.hostname < b.hostname ? -1 : 1));

@@ -3,7 +3,7 @@
 import { h, patch } from './dom.js';
 import { isFinishedCommand, shortHash } from './format.js';
 import { deploymentHref } from './links.js';
-import { get } from './requests.js';
+import { get, untilAnswered } from './requests.js';
 import { cluster, state } from './store.js';
 
 const RESULTS_SHOWN = 9;
@@ -26,15 +26,17 @@ const commitEntry = (row) => ({
   commit: row.commit,
 });
 
-export async function openSearch() {
+export function openSearch() {
   const dialog = document.getElementById('dialog');
   const key = Symbol('search');
   const named = namedEntries();
   let commits = [...state.revisions.values()].map(commitEntry);
-  let text = '';
+  let text = '',
+    missing = '';
   const show = () => {
     const matches = ({ name, commit }) => name.toLowerCase().includes(text) || commit?.startsWith(text);
-    const found = [...named, ...commits].filter(matches).slice(0, RESULTS_SHOWN);
+    const isExact = ({ name }) => name.toLowerCase() === text;
+    const found = [...named, ...commits].filter(matches).sort((a, b) => isExact(b) - isExact(a)).slice(0, RESULTS_SHOWN);
     const onsubmit = (event) => (found.length ? (location.hash = found[0].href) : event.preventDefault());
     const oninput = (event) => {
       text = event.target.value.trim().toLowerCase();
@@ -46,18 +48,32 @@ export async function openSearch() {
       dialog,
       h(
         'form',
-        { key, method: 'dialog', onsubmit },
+        { key, method: 'dialog', onsubmit, onkeydown: moveFocus },
         h('h2.visually-hidden', { id: 'dialog-title' }, 'Search'),
         h('input', { type: 'search', placeholder: PROMPT, 'aria-label': PROMPT, oninput }),
         h('ul.found', {}, found.map(link)),
-        h('p.muted', { role: 'status' }, !found.length && 'Nothing was found.'),
+        h('p.muted', { role: 'status' }, missing || (!found.length && 'Nothing was found.')),
       ),
     );
   };
   show();
   dialog.showModal();
-  const { items } = await get('history', {}); // it also has the commits that were refused, or that wait
-  if (!items || dialog.shown[0].key !== key) return;
-  commits = items.map(commitEntry);
-  show();
+  untilAnswered(
+    () => get('history', {}), // it also has the commits that were refused, or that wait
+    () => dialog.open && dialog.shown[0].key === key,
+    ({ items, error }) => {
+      commits = items?.map(commitEntry) ?? commits;
+      missing = error && `Some results may be missing: ${error}`;
+      show();
+    },
+  );
+}
+
+/** Move through the field and its results with the arrow keys. */
+function moveFocus(event) {
+  const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
+  if (!step) return;
+  event.preventDefault();
+  const stops = [...event.currentTarget.querySelectorAll('input, a')];
+  stops.at((stops.indexOf(document.activeElement) + step) % stops.length).focus();
 }

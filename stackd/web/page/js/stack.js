@@ -14,6 +14,7 @@ import { isRolling, problemSection } from './problems.js';
 import { reasonsOf, reasonsSection } from './reasons.js';
 import { findReleases, releasesSection } from './releases.js';
 import { loaded } from './requests.js';
+import { failedRuns } from './runs.js';
 import { cluster, slotsByService, state } from './store.js';
 import { topology } from './topology.js';
 import { usagePane } from './usage.js';
@@ -130,7 +131,7 @@ export function stackView(ui, name, only) {
         shown.map((each) => slots(ui, each, !only)),
         placement(shown),
       ),
-      h('section.logs', { key: `logs ${name} ${only}`, 'aria-label': 'Logs', ref: (el) => logPane(el, name, only) }),
+      h('section.logs', { key: `logs ${name} ${only}`, 'aria-label': 'Logs', ref: (el) => logPane(el, { stack: name, service: only }) }),
     ),
   ];
 }
@@ -145,12 +146,13 @@ const runButton = (service) =>
 
 function links(ui, stack, services, routes) {
   const version = JSON.stringify([services.map((one) => [one.version, one.running]), routes.map((one) => [one.served, one.https])]);
-  const urls = loaded(ui, 'urls', { stack: stack.name }, version)?.items ?? [];
+  const { items: urls = [], error } = loaded(ui, 'urls', { stack: stack.name }, version) ?? {};
   const running = stack.live ?? { source: stack.source, commit: stack.revision };
   return h(
     'p.links',
     { key: 'links' },
     urls.filter((one) => one.served && services.some((service) => service.name === one.service)).map((one) => h('span.site', {}, externalLink(one.url))),
+    error && h('span.muted', {}, 'Its addresses are not available.'),
     forgeLink(running),
     stack.source && h('span.muted', {}, 'Source ', stack.source),
     relatives('Needs', stack.needs ?? []),
@@ -237,6 +239,7 @@ function slots(ui, service, named) {
         list.map(([slot, tasks]) => slotRows(ui, service, slot, tasks)),
       ),
     ),
+    failedRuns(service),
     definition(ui, service),
   );
 }
@@ -256,7 +259,7 @@ function slotRows(ui, service, slot, tasks) {
       {},
       h('th', { scope: 'row' }, h('i.sq.' + status, { 'aria-hidden': 'true' }), typeof slot === 'number' ? slot : ''),
       h('td', {}, task.node || 'unassigned'),
-      h('td', {}, word, ' ', h('span.muted', {}, ago(task.updated_at, ''))),
+      h('td', {}, stopReason(task) || word, ' ', h('span.muted', {}, ago(task.updated_at, ''))),
       h('td', {}, tag(task.image)),
       h(
         'td',
@@ -274,9 +277,9 @@ function slotRows(ui, service, slot, tasks) {
         h(
           'tr.before',
           { key: each.id },
-          h('td'),
+          h('td', {}, each.run > 0 && `run ${each.run}`),
           h('td', {}, each.node),
-          h('td', {}, each.error || each.state, ' ', h('span.muted', {}, ago(each.updated_at))),
+          h('td', {}, each.error || stopReason(each) || each.state, ' ', h('span.muted', {}, ago(each.updated_at))),
           h('td', {}, tag(each.image)),
           h('td'),
         ),
@@ -284,9 +287,12 @@ function slotRows(ui, service, slot, tasks) {
   );
 }
 
+/** Return why a job's task was stopped, such as a timeout. */
+const stopReason = (task) => task.run > 0 && task.state === 'shutdown' && task.why_stopped;
+
 function placement(services) {
   const names = new Set(services.map((service) => service.name)),
-    here = new Map();
+    here = new Map([...state.nodes.values()].map((node) => [node.hostname, 0]));
   for (const task of state.tasks.values())
     if (names.has(task.service) && task.state === 'running') here.set(task.node, (here.get(task.node) ?? 0) + 1);
   return h(
@@ -296,9 +302,7 @@ function placement(services) {
     h(
       'ul.placement',
       {},
-      [...state.nodes.values()].map(({ hostname: node }) =>
-        h('li', { key: node }, h('a', { href: '#/nodes' }, node), ' ', h('b', {}, here.get(node) ?? 0)),
-      ),
+      [...here].map(([node, tasks]) => h('li', { key: node }, h('a', { href: '#/nodes' }, node), ' ', h('b', {}, tasks))),
     ),
   );
 }

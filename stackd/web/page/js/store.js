@@ -16,7 +16,8 @@ const KEYS = {
   events: 'seq',
 };
 
-export const state = { live: 'connecting', lastUpdate: 0, historyVersion: 0, lost: '', authError: '', me: {} };
+/** `connection` counts the snapshots of a working cluster. `denied` is set while the cluster refuses the user. */
+export const state = { live: 'connecting', connection: 0, denied: false, lastUpdate: 0, historyVersion: 0, lost: '', authError: '', me: {} };
 for (const table in KEYS) state[table] = new Map();
 /** Tasks by service and slot, newest first, and unfinished tasks by node ('' for unassigned tasks). A value is replaced
  *  whenever one of its tasks changes, so that views can detect changes by identity. */
@@ -24,6 +25,9 @@ export const slotsByService = new Map();
 export const tasksByNode = new Map();
 /** The label of each built image, which names its commit. */
 export const imageLabels = new Map();
+
+/** The user's last role. During an outage, `state.me` has none. */
+let knownRole = '';
 
 /** Fires 'change' after each message, for what isn't rendered as part of a view. */
 export const updates = new EventTarget();
@@ -36,6 +40,8 @@ export const clusterName = () =>
   cluster().cluster_name ||
   state.me.cluster ||
   (/^(localhost|[\d.]+|\[.*)$/.test(location.hostname) ? (cluster().cluster_id ?? '').slice(0, 8) : location.hostname);
+/** Return true for a user who is limited to some stacks, and so is told only the number of nodes. */
+export const isLimited = () => cluster().nodes > 0 && state.nodes.size === 0;
 /** Return the cluster's problems, the most urgent first. */
 export const problems = () => cluster().problems ?? [];
 
@@ -44,13 +50,27 @@ export const problems = () => cluster().problems ?? [];
 export function connect(changed) {
   shareAmongTabs(watch, ({ message, authError = '' }) => {
     state.authError = authError;
+    if (isOtherRole(message?.me)) return location.reload(); // the page has logs and values that the earlier role could see
     if (message) applyMessage(isOutdated(message) ? { lost: 'the cluster has no leader; this is the last state that this page has received' } : message);
+    if (authError || state.denied) forget();
     if (!message || state.lost) state.live = 'lost';
     else if (state.lastUpdate) state.live = 'live';
     else return; // only the user's identity has arrived so far
     changed();
     updates.dispatchEvent(new Event('change'));
   });
+}
+
+const isOtherRole = (me) => Boolean(me?.role && knownRole && me.role !== knownRole);
+
+function clearTables() {
+  for (const table of [...Object.keys(KEYS).map((name) => state[name]), slotsByService, tasksByNode]) table.clear();
+}
+
+/** Drop all that the page knows, because its user may no longer see it. */
+function forget() {
+  clearTables();
+  Object.assign(state, { lastUpdate: 0, summary: undefined });
 }
 
 /** Publish each message of the cluster. News without a message means that the connection is lost. */
@@ -73,7 +93,10 @@ function isOutdated(message) {
 }
 
 function applyMessage(message) {
-  if (message.whole) for (const table of [...Object.keys(KEYS).map((name) => state[name]), slotsByService, tasksByNode]) table.clear();
+  if (message.whole) clearTables();
+  if (message.whole) state.denied = false;
+  if (message.whole && !message.lost) state.connection++;
+  knownRole = message.me?.role || knownRole;
   const services = new Set(),
     nodes = new Set();
   const touch = (task) => task && (services.add(task.service), nodes.add(task.node));

@@ -2,25 +2,24 @@
 
 import { h } from './dom.js';
 import { problemSection } from './problems.js';
-import { cluster, problems, state } from './store.js';
-import { ago, bytes, labelled, serviceLink, table, withCode } from './format.js';
+import { cluster, isLimited, problems, state } from './store.js';
+import { NOT_FOR_LIMITED, ago, bytes, labelled, serviceLink, table, withCode } from './format.js';
 
 export function volumesView() {
-  const volumes = [...state.volumes.values()],
-    backup = cluster().cluster_backup;
+  const volumes = [...state.volumes.values()];
   return [
     h('header.title', { key: 'title' }, h('h1', {}, 'Volumes and backups')),
     problemSection((problem) => /backup|volume/.test(problem.kind) || problem.kind === 'disk'),
-    h('section', { key: 'volumes' }, volumeTable(volumes) || h('p', {}, 'No service has a volume.')),
-    h(
-      'section.spaced',
-      { key: 'cluster' },
-      h('h2', {}, 'Cluster state'),
-      backup
-        ? table(['Last backup', 'Size', 'Target'], [backupCells('cluster', backup)])
-        : h('p', {}, withCode('The cluster state has no scheduled backup. Run `stackd cluster update --backup-to TARGET` to schedule one.')),
-    ),
+    h('section', { key: 'volumes' }, volumeTable(volumes) || h('p', {}, isLimited() ? 'None of your services has a volume.' : 'No service has a volume.')),
+    h('section.spaced', { key: 'cluster' }, h('h2', {}, 'Cluster state'), clusterBackup()),
   ];
+}
+
+function clusterBackup() {
+  const backup = cluster().cluster_backup;
+  if (backup) return table(['Last backup', 'Size', 'Target'], [backupCells('cluster', backup)]);
+  if (isLimited()) return h('p', {}, NOT_FOR_LIMITED);
+  return h('p', {}, withCode('The cluster state has no scheduled backup. Run `stackd cluster update --backup-to TARGET` to schedule one.'));
 }
 
 /** Return the name of the service of a task name such as `shop_db.1`. */

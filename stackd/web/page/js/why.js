@@ -2,12 +2,12 @@
 
 import { h, patch } from './dom.js';
 import { ago, shortHash, table, withCode, withImageLabels } from './format.js';
-import { get } from './requests.js';
+import { get, untilAnswered } from './requests.js';
 
 /** Return a button that opens the "Why?" dialog for a service. */
 export const whyButton = (name) => h('button', { key: 'why', type: 'button', onclick: () => open(name) }, 'Why?');
 
-async function open(name) {
+function open(name) {
   const dialog = document.getElementById('dialog');
   const show = (...content) =>
     patch(
@@ -23,11 +23,17 @@ async function open(name) {
     );
   show(h('p', {}, 'Loading…'));
   dialog.showModal();
-  const form = dialog.firstChild,
-    found = await get('why', { name });
-  if (dialog.firstChild !== form) return; // another dialog has been opened meanwhile
-  if (found.error) return show(h('p.error-message', { role: 'alert' }, found.error));
-  show(h('p', {}, withCode(found.sentence)), found.waiting.map(waiting), steps(found.steps));
+  const form = dialog.firstChild;
+  untilAnswered(
+    () => get('why', { name }),
+    () => dialog.open && dialog.firstChild === form,
+    (found) => show(explanation(found)),
+  );
+}
+
+function explanation(found) {
+  if (found.error) return h('p.error-message', { role: 'alert' }, found.error);
+  return [h('p', {}, withCode(found.sentence)), found.waiting.map(waiting), steps(found.steps)];
 }
 
 const waiting = (one) =>
