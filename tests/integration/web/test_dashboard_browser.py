@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from stackd.api.control.stats import HostStats, UsagePoint
+from stackd.api.control.stats import HostStats
 from stackd.api.views import PlanView
 from stackd.base.time import HOUR, SECOND
 from stackd.engine.admit.inputs import PutSource, ReportSource, ScaleService
@@ -34,6 +34,7 @@ VIEWS = {
     "nodes": "3 nodes",
     "names": "shop.example.com",
     "volumes": "no route to host",
+    "usage": "Nothing was measured",
     "history": "Result",
     "events": "Users and sources",
     "stack/shop": "Placement",
@@ -242,34 +243,6 @@ def test_dashboard_approves_the_plan_that_it_shows_and_predicts_a_node_loss(brow
         browser.wait_for("Simulate its loss…")
         browser.run(click % ("Simulate its loss…", int(cluster.view.copies_of("shop_data")[0].hostname[-1]) - 1))
         assert "shop_db: 0 of 1 tasks" in browser.wait_for("volume shop_data: no backup")
-
-
-def a_usage_point(age_seconds):
-    """Return a point of a service whose memory grows until it restarts, and that wasn't measured for five minutes."""
-    known = not 1500 < age_seconds <= 1800
-    return UsagePoint(
-        age_seconds=age_seconds,
-        cpu_percent=20 + age_seconds % 105 / 7 if known else None,
-        memory_bytes=(300 - age_seconds % 1200 // 6) << 20 if known else None,
-        received_bytes_per_second=2048 + age_seconds % 450 if known else None,
-        sent_bytes_per_second=10_240 + age_seconds % 600 * 9 if known else None,
-        restarts=int(age_seconds in (1185, 2385)),
-    )
-
-
-def test_service_page_plots_the_last_hour_of_resource_usage_with_gaps_and_restart_marks(browser):
-    cluster = a_recent_cluster(1)
-    cluster.run()
-    cluster.settle()
-    with running_dashboard(cluster) as server:
-        server.usage = tuple(map(a_usage_point, range(3585, -1, -15)))
-        browser.open(server.link(), "shop")
-        browser.run("location.hash = '#/stack/shop/shop_web'")
-        browser.wait_for("red marks show 2 restarts")
-        captions = browser.run("[...document.querySelectorAll('.plots figcaption')].map(one => one.innerText.split('\\n'))")
-        assert captions == [["CPU", "20%"], ["Memory", "300 MiB"], ["Network", "2 KiB/s in", "10 KiB/s out"]]
-        assert browser.run("document.querySelector('.plots path.line0').getAttribute('d').split('M').length - 1") == 2
-        assert browser.console == []
 
 
 def test_nodes_show_what_their_hosts_use_and_which_are_not_measured(browser):

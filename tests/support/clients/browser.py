@@ -156,6 +156,12 @@ class Browser:
         self._call("Input.dispatchKeyEvent", type="keyDown", autoRepeat=is_held, **about, **({"text": text} if text else {}))
         self._call("Input.dispatchKeyEvent", type="keyUp", **about)
 
+    def click_at(self, x: float, y: float) -> None:
+        """Move the mouse to a point of the window, and click."""
+        self._call("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
+        for kind in ("mousePressed", "mouseReleased"):
+            self._call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
+
     def activate(self, label: str) -> None:
         """Press Tab until a link or button whose text starts with `label` has the focus, and then Enter."""
         self.wait_for(label)

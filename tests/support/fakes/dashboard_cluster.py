@@ -14,14 +14,16 @@ from stackd.api.control.build_logs import BUILD_LOGS, READ_BUILD_LOG, BuildLogLi
 from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE
 from stackd.api.control.releases import RELEASES, ReleaseList
+from stackd.api.control.requests import REQUESTS, FoundRequests, RequestSearch
 from stackd.api.control.revisions import DIFF
 from stackd.api.control.service import HISTORY, SCALE, WHO, Revisions, ScaleRequest
 from stackd.api.control.sources import APPROVE_SOURCE
-from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, HostStatsList, StatsHistory
+from stackd.api.control.stats import HOST_STATS, HostStatsList
 from stackd.api.control.urls import URLS
+from stackd.api.control.usage_history import USAGE_HISTORY, UsageHistory, UsageHistoryRequest
 from stackd.api.rpc.method import Caller, Empty
 from stackd.api.rpc.router import RpcRouter, handlers_of, handles
-from stackd.api.views import CallerView, LogLineView, PlanView, ServiceView
+from stackd.api.views import CallerView, LogLineView, PlanView, ServiceView, rfc3339
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
 from stackd.base.time import SECOND, Instant
@@ -73,9 +75,9 @@ class DashboardServer:
         self.port = 0
         self.plan: Any = PlanView(base_version=1, changes=False, services=(), prune=())
         """The plan of any commit."""
-        self.usage = ()
+        self.usage: Callable[[UsageHistoryRequest], UsageHistory] = _no_usage
+        self.requests: Callable[[RequestSearch], FoundRequests] = lambda _search: FoundRequests()
         self.hosts = ()
-        """The points of any service's usage history."""
         self.approvals: list[Any] = []
         self.build_logs: dict[BuildLogView, list[str]] = {}
         self.followed_logs = 0
@@ -163,9 +165,13 @@ class DashboardServer:
     async def urls(self, request, caller):
         return await ServiceHandlers(self, None, None).urls(request, caller)
 
-    @handles(STATS_HISTORY)
-    async def stats_history(self, request, caller):
-        return StatsHistory(points=self.usage)
+    @handles(USAGE_HISTORY)
+    async def usage_history(self, request, caller):
+        return self.usage(request)
+
+    @handles(REQUESTS)
+    async def find_requests(self, request, caller):
+        return self.requests(request)
 
     @handles(HOST_STATS)
     async def host_stats(self, request, caller):
@@ -232,6 +238,11 @@ class DashboardServer:
             self._announce()
 
         asyncio.run_coroutine_threadsafe(happen(), self._loop).result(60)
+
+
+def _no_usage(request: UsageHistoryRequest) -> UsageHistory:
+    until = request.until or Instant(time.time_ns())
+    return UsageHistory(since=rfc3339(request.since) or "", until=rfc3339(until) or "", step_seconds=60)
 
 
 def _open_blob(sealed: bytes, _digest: str) -> bytes:

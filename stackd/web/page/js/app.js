@@ -4,6 +4,7 @@ import { deploymentView } from './deployment.js';
 import { h, patch } from './dom.js';
 import { eventsView } from './events.js';
 import { historyView } from './history.js';
+import { momentView } from './moment.js';
 import { namesView } from './names.js';
 import { nodesView } from './nodes.js';
 import { overviewView } from './overview.js';
@@ -13,6 +14,7 @@ import { runView } from './runs.js';
 import { openSearch } from './search.js';
 import { stackView } from './stack.js';
 import { cluster, clusterName, connect, state } from './store.js';
+import { usageView } from './usage.js';
 import { volumesView } from './volumes.js';
 import { ago, icon } from './format.js';
 
@@ -22,9 +24,11 @@ const VIEWS = {
   nodes: ['Nodes', nodesView],
   names: ['Host names', namesView],
   volumes: ['Volumes', volumesView],
+  usage: ['Usage', usageView],
   history: ['History', historyView],
   events: ['Events', eventsView],
   stack: ['', stackView, (stack) => stack],
+  moment: ['', momentView],
   run: ['', runView, (service, number) => number],
   deployment: ['', deploymentView, (source, commit, id) => commit || id],
 };

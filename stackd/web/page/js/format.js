@@ -33,7 +33,10 @@ function refreshTime(time) {
 
 setInterval(() => document.hidden || document.querySelectorAll('time[data-after]').forEach(refreshTime), 1000);
 
-const DATE_AND_CLOCK = new Intl.DateTimeFormat([], { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' });
+const TO_THE_MINUTE = { month: 'short', day: 'numeric', hour: '2-digit', minute: '2-digit', hourCycle: 'h23' };
+const DATE_AND_MINUTE = new Intl.DateTimeFormat([], TO_THE_MINUTE);
+const DATE_AND_CLOCK = new Intl.DateTimeFormat([], { ...TO_THE_MINUTE, second: '2-digit' });
+export const dateAndMinute = (at) => DATE_AND_MINUTE.format(new Date(at));
 export const dateAndClock = (at) => DATE_AND_CLOCK.format(new Date(at));
 export const exactTime = (at) => h('time', { datetime: new Date(at).toISOString() }, dateAndClock(at));
 export const day = (at) => h('time', { datetime: at, title: new Date(at).toLocaleString() }, at.slice(0, 10));
@@ -42,6 +45,9 @@ export function bytes(count) {
   const power = Math.min(4, Math.floor(Math.log2(Math.max(1, count)) / 10));
   return `${+(count / 1024 ** power).toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`;
 }
+
+export const percent = (value) => `${+value.toFixed(1)}%`;
+export const milliseconds = (ms) => (ms < 1000 ? `${ms} ms` : `${+(ms / 1000).toFixed(1)} s`);
 
 export const shortHash = (commit) => commit.slice(0, 7);
 /** Replace the names of built images in a text with their labels, as in "shop@3f2a91c". */

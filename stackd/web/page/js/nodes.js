@@ -22,6 +22,7 @@ export function nodesView(ui) {
       { key: 'title' },
       h('h1', {}, plural(nodes.length, 'node')),
       h('p.muted', {}, measured?.error ? `CPU and memory usage is unknown: ${measured.error}` : 'Usage includes the programs that are not tasks.'),
+      h('p.actions', {}, h('a.button', { href: '#/usage?period=30d' }, 'Disks over 30 days')),
     ),
     problemSection((problem) => nodes.some((node) => node.hostname === problem.subject)),
     waiting(tasksByNode.get('') ?? []),

@@ -17,7 +17,7 @@ import { loaded } from './requests.js';
 import { failedRuns } from './runs.js';
 import { cluster, slotsByService, state } from './store.js';
 import { topology } from './topology.js';
-import { usagePane } from './usage.js';
+import { usageSection } from './usage.js';
 import { variablesSection } from './variables.js';
 import { serviceOf, volumeTable } from './volumes.js';
 import { whyButton } from './why.js';
@@ -119,7 +119,7 @@ export function stackView(ui, name, only) {
     routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
     volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
     !only && stack.rehearsals?.length > 0 && rehearsals(stack.rehearsals),
-    h('section.wide.usage', { key: `usage ${name} ${only}`, ref: (el) => usagePane(el, name, only) }),
+    usageSection(ui, name, only),
     h(
       'div.columns.even',
       { key: 'columns' },

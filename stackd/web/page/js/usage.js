@@ -1,82 +1,119 @@
-// Plots of the last hour's CPU, memory and network usage of a stack or service. The leader keeps the data in memory.
+// The Usage view, and its section in a stack's view: up to thirty days of history, and a comparison of services and routes.
 
-import { h, patch } from './dom.js';
-import { bytes, plural } from './format.js';
+import { POINTS, charts, momentHref, scopePath, slowestTime } from './charts.js';
+import { h } from './dom.js';
+import { eventLabel } from './events.js';
+import { query, setFilter } from './filters.js';
+import { bytes, exactTime, labelled, percent, shortHash, showAllButton, table, withCode } from './format.js';
+import { polled } from './requests.js';
 
-const HOUR = 3600; // seconds, and the width of a plot in its own units
-const HEIGHT = 100;
-const REFRESH_MS = 15000;
-const GAP_SECONDS = 60; // points that are further apart aren't joined
+const PERIODS = { '1h': ['1 hour', 3600], '24h': ['24 hours', 86_400], '7d': ['7 days', 7 * 86_400], '30d': ['30 days', 30 * 86_400] };
+const SHORTEST_REFRESH_MS = 15_000;
+const ROWS_SHOWN = 15;
+const MINUTE_MS = 60_000;
 
-const percent = (value) => `${+value.toFixed(1)}%`;
-const PLOTS = [
-  { title: 'CPU', format: percent, smallest: 1, lines: { cpu_percent: '' } },
-  { title: 'Memory', format: bytes, smallest: 1024 ** 2, lines: { memory_bytes: '' } },
-  {
-    title: 'Network',
-    format: (value) => bytes(Math.round(value)) + '/s',
-    smallest: 1024,
-    lines: { received_bytes_per_second: 'in', sent_bytes_per_second: 'out' },
-  },
-];
+const chosenPeriod = (usual) => (Object.hasOwn(PERIODS, query().get('period')) ? query().get('period') : usual);
 
-/** Plot the usage of a stack, or of one service in it, in `root` until that is removed from the document. */
-export function usagePane(root, stack, service = '') {
-  const show = (note, ...content) => patch(root, h('h2', {}, 'Usage ', h('span.muted', {}, `(${note})`)), content);
-  const refresh = async () => {
-    const response = await fetch('usage?' + new URLSearchParams({ stack, service })).catch(() => null);
-    const found = await response?.json().catch(() => null);
-    if (!response?.ok || !found) show('last hour', h('p.muted', {}, found?.message ?? 'No response from the server.'));
-    else if (!found.points.length) show('last hour', h('p.muted', {}, 'Not measured yet.'));
-    else {
-      const restarts = found.points.reduce((sum, point) => sum + point.restarts, 0);
-      const plots = PLOTS.map((plot) => figure(plot, found.points));
-      show(restarts ? `last hour; red marks show ${plural(restarts, 'restart')}` : 'last hour', h('div.plots', {}, plots));
-    }
-    setTimeout(() => root.isConnected && refresh(), REFRESH_MS);
-  };
-  show('last hour');
-  refresh();
+/** Return the history of `scope` in the last `period`, which is asked for again about once per point. */
+function recent(ui, scope, period, points) {
+  const [, seconds] = PERIODS[period];
+  return polled(ui, 'usage', () => Math.max(SHORTEST_REFRESH_MS, (seconds * 1000) / POINTS), { ...scope, seconds, points });
 }
 
-function figure({ title, format, smallest, lines }, points) {
-  const fields = Object.keys(lines);
-  const peak = Math.max(0, ...fields.flatMap((field) => points.map((point) => point[field] ?? 0)));
-  const top = Math.max(smallest, peak * 1.1);
-  const latest = (field) => (points.at(-1)[field] == null ? 'unknown' : format(points.at(-1)[field]));
-  const marks = points.filter((point) => point.restarts).map((point) => `M${HOUR - point.age_seconds} ${HEIGHT}v-14`);
+const periodButtons = (chosen) =>
+  h(
+    'div.choices',
+    { role: 'group', 'aria-label': 'Period' },
+    Object.entries(PERIODS).map(([period, [label]]) =>
+      h('button', { type: 'button', 'aria-pressed': String(period === chosen), onclick: () => setFilter('period', period) }, label),
+    ),
+  );
+
+const usageHref = (scope, period) => `#/usage${scopePath(scope)}?${new URLSearchParams({ period, ...(scope.route && { route: scope.route }) })}`;
+
+export function usageSection(ui, stack, service = '') {
+  const scope = { stack, service },
+    period = chosenPeriod('1h');
   return h(
-    'figure',
-    { key: title },
-    h(
-      'figcaption',
-      {},
-      h('b', {}, title),
-      fields.map((field, i) => h('span.line' + i, {}, latest(field), lines[field] && ' ' + lines[field])),
-    ),
-    h(
-      'svg',
-      {
-        viewBox: `0 0 ${HOUR} ${HEIGHT}`,
-        preserveAspectRatio: 'none',
-        role: 'img',
-        'aria-label': `${title} in the last hour, at most ${format(peak)}`,
-      },
-      h('path.restarts', { d: marks.join('') }),
-      fields.map((field, i) => h('path.line' + i, { d: path(points, field, top) })),
-    ),
-    h('p.muted', {}, h('span', {}, '1 h ago'), h('span', {}, 'peak ', format(peak)), h('span', {}, 'now')),
+    'section.wide.usage',
+    { key: 'usage' },
+    h('div.bar', {}, h('h2', {}, 'Usage'), h('div.actions', {}, periodButtons(period), h('a.button', { href: usageHref(scope, period) }, 'Details'))),
+    charts(recent(ui, scope, period, POINTS), scope),
   );
 }
 
-/** Return the SVG path of one field. It has a gap wherever nothing was measured, and a dot for a lone point. */
-function path(points, field, top) {
-  return points
-    .map((point, i) => {
-      if (point[field] == null) return '';
-      const before = points[i - 1];
-      const at = `${HOUR - point.age_seconds} ${(HEIGHT * (1 - point[field] / top)).toFixed(1)}`;
-      return before?.[field] != null && before.age_seconds - point.age_seconds <= GAP_SECONDS ? `L${at}` : `M${at}h0`;
-    })
-    .join('');
+/** Render the links to a scope's stack and service, for a heading. */
+export function scopeTitle({ stack, service, route }) {
+  if (!stack) return [];
+  return [' of ', h('a', { href: '#/stack' + scopePath({ stack, service }) }, service || stack), route && ` on ${route}`];
+}
+
+/** Return the scope that an address names. A route belongs to a service. */
+export const scopeOf = (stack, service) => ({ stack, service, route: (service && query().get('route')) || '' });
+
+export function usageView(ui, stack = '', service = '') {
+  const scope = scopeOf(stack, service),
+    period = chosenPeriod('24h'),
+    history = recent(ui, scope, period, POINTS);
+  const marks = history?.events && markTable(ui, history, scope, (event) => event.is_failure);
+  return [
+    h('header.title', { key: 'title' }, h('h1', {}, 'Usage', scopeTitle(scope)), h('div.actions', {}, periodButtons(period))),
+    h('section.wide.usage', { key: 'plots' }, charts(history, scope)),
+    comparison(ui, recent(ui, scope, period, 0), (part) => usageHref(part, period)),
+    marks && h('section.wide', { key: 'marks' }, h('h2', {}, 'Releases and incidents'), marks),
+  ];
+}
+
+/** Render a table of which only the first rows are shown at first, or nothing if it has none. */
+export const shortTable = (ui, id, headings, rows) =>
+  rows.length > 0 && [table(headings, ui.open.has(id) ? rows : rows.slice(0, ROWS_SHOWN)), rows.length > ROWS_SHOWN && showAllButton(ui, id, rows.length)];
+
+/** Render the summaries of a history: the services by their memory, and the routes by their errors. */
+export function comparison(ui, history, hrefOf) {
+  if (!history) return null;
+  if (history.error) return h('p.wide.error-message', { key: 'comparison' }, `The services can't be compared: ${history.error}`);
+  const known = (value, format) => (value == null ? 'unknown' : format(value));
+  const services = history.services
+    .toSorted((a, b) => b.summary.memory_peak_bytes - a.summary.memory_peak_bytes)
+    .map(({ stack, service, summary }) => [
+      h('a', { href: hrefOf({ stack, service }) }, service),
+      ...[summary.memory_peak_bytes, summary.memory_bytes].map((value) => known(value, bytes)),
+      ...[summary.cpu_peak_percent, summary.cpu_percent].map((value) => known(value, percent)),
+      String(summary.restarts),
+    ]);
+  const routes = history.routes
+    .toSorted((a, b) => b.summary.errors - a.summary.errors || b.summary.requests - a.summary.requests)
+    .map(({ stack, service, route, summary }) => [
+      h('a', { href: hrefOf({ stack, service, route }) }, route),
+      service,
+      ...[summary.requests, summary.errors, summary.slow].map((count) => count.toLocaleString()),
+      slowestTime(summary),
+    ]);
+  const section = (title, headings, rows) => rows.length > 0 && h('section.wide', { key: title }, h('h2', {}, title), shortTable(ui, title, headings, rows));
+  return [
+    section('Services', ['Service', 'Highest memory', 'Mean memory', 'Highest CPU', 'Mean CPU', 'Restarts'], services),
+    section('Routes', ['Route', 'Service', 'Requests', '5xx', 'Over 1 s', 'p95'], routes),
+  ];
+}
+
+/** Render the releases of a history, and the events that are `wanted`, newest first. */
+export function markTable(ui, { releases, events }, scope, wanted) {
+  const time = (at) => {
+    const minute = Date.parse(at) - (Date.parse(at) % MINUTE_MS);
+    return h('a', { href: momentHref(scope, minute, minute + MINUTE_MS) }, exactTime(at));
+  };
+  const release = ({ at, stack, number, label, subject, restores, state }) => [
+    at,
+    labelled('progress', `release ${number}`),
+    stack,
+    [restores ? `back to release ${restores}` : [h('code', {}, shortHash(label)), ' ', subject], ` (${state.replaceAll('_', ' ')})`],
+  ];
+  const event = (each) => [
+    each.at,
+    labelled(each.is_failure ? 'bad' : 'idle', eventLabel(each)),
+    each.subject,
+    [withCode(each.message), each.count > 1 && h('strong', {}, `, ${each.count} times`)],
+  ];
+  const rows = [...releases.map(release), ...events.filter(wanted).map(event)].sort(([a], [b]) => (a < b ? 1 : -1));
+  return shortTable(ui, 'marks', ['Time', 'Event', 'Subject', 'Message'], rows.map(([at, ...cells]) => [time(at), ...cells]));
 }
