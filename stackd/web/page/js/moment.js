@@ -45,7 +45,7 @@ export function momentView(ui, stack = '', service = '') {
     h(
       'header.title',
       { key: 'title' },
-      h('h1', {}, dateAndMinute(period.from), length > MINUTE_MS && ` to ${dateAndMinute(period.until)}`, scopeTitle(scope)),
+      h('h1', {}, stack && [scopeTitle(scope), ', '], dateAndMinute(period.from), length > MINUTE_MS && ` to ${dateAndMinute(period.until)}`),
       h('p.actions', {}, shifted('Earlier', -length), period.until < now() && shifted('Later', length)),
     ),
     h('p.wide.muted', { key: 'margin' }, 'Requests, events and logs from ', exactTime(wider.from), ' to ', exactTime(wider.until), '.'),

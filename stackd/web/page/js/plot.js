@@ -42,7 +42,7 @@ export function figure(plot, points, history, { hrefOf, chosen }) {
       {},
       h('b', {}, plot.title),
       plot.lines.map((line, at) => line.name && h('span.key.line' + at, {}, line.name)),
-      peak && h('a.peak', { href: href(peak) }, height(peak) > 0 ? ['peak ', plot.format(height(peak))] : 'none'),
+      peak && h('a.peak', { href: href(peak) }, 'peak ', plot.format(height(peak))),
     ),
     h(
       'div.plot',

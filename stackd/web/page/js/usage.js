@@ -42,10 +42,9 @@ export function usageSection(ui, stack, service = '') {
   );
 }
 
-/** Render the links to a scope's stack and service, for a heading. */
+/** Render a link to a scope's stack or service, for a heading. */
 export function scopeTitle({ stack, service, route }) {
-  if (!stack) return [];
-  return [' of ', h('a', { href: '#/stack' + scopePath({ stack, service }) }, service || stack), route && ` on ${route}`];
+  return [h('a', { href: '#/stack' + scopePath({ stack, service }) }, service || stack), route && ` on ${route}`];
 }
 
 /** Return the scope that an address names. A route belongs to a service. */
@@ -57,7 +56,7 @@ export function usageView(ui, stack = '', service = '') {
     history = recent(ui, scope, period, POINTS);
   const marks = history?.events && markTable(ui, history, scope, (event) => event.is_failure);
   return [
-    h('header.title', { key: 'title' }, h('h1', {}, 'Usage', scopeTitle(scope)), h('div.actions', {}, periodButtons(period))),
+    h('header.title', { key: 'title' }, h('h1', {}, 'Usage', stack && [' of ', scopeTitle(scope)]), h('div.actions', {}, periodButtons(period))),
     h('section.wide.usage', { key: 'plots' }, charts(history, scope)),
     comparison(ui, recent(ui, scope, period, 0), (part) => usageHref(part, period)),
     marks && h('section.wide', { key: 'marks' }, h('h2', {}, 'Releases and incidents'), marks),
