@@ -1,4 +1,4 @@
-"""Filtering of a task's log by time, stream and pattern. The node's agent filters, or the manager if the agent's version can't."""
+"""Filtering of a task's log by time, stream and pattern."""
 
 from __future__ import annotations
 

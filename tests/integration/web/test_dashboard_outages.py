@@ -19,6 +19,8 @@ pytestmark = pytest.mark.needs("chromium", "root", "net")
 
 DOWN = Unavailable("api.unreachable", "the daemon is down")
 PASSWORD = "tr0ub4dor-3"
+WHOLE_STATE = """import('./js/store.js')
+    .then(({ state }) => JSON.stringify(state, (_, value) => (value instanceof Map ? [...value] : value)))"""
 
 
 @pytest.fixture
@@ -71,8 +73,7 @@ def test_password_in_a_crash_is_masked_on_the_cards_and_in_every_response(browse
     with running_dashboard(cluster) as server:
         browser.open(server.link(), "login (hidden) refused")
         assert "login (hidden) refused" in browser.run("fetch('why?name=shop_web').then((response) => response.text())")
-        state = "import('./js/store.js').then(({ state }) => JSON.stringify(state, (_, one) => one instanceof Map ? [...one] : one))"
-        assert PASSWORD not in browser.run(state)
+        assert PASSWORD not in browser.run(WHOLE_STATE)
 
 
 def test_failed_run_is_found_from_its_job_and_its_event_after_later_runs(browser):
