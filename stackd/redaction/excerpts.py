@@ -27,6 +27,9 @@ Stacks = tuple[str, ...]
 EXCERPT_FIELDS = frozenset({"evidence", "last_lines", "failed_check"})
 """The fields of views that hold what a task or a build has printed."""
 
+_POINTS = "points"
+"""The field with the numbers of a plot, which are too many to search."""
+
 _URL_PASSWORD = re.compile(r"(://[^\s/:@]*:)[^\s/]+(?=@)")
 """An excerpt in the history outlasts the version whose values it quotes."""
 
@@ -59,7 +62,7 @@ class ExcerptMask:
     def _masked_fields(self, record: msgspec.Struct, stacks: Stacks) -> msgspec.Struct:
         changes = {}
         for name, value in msgspec.structs.asdict(record).items():
-            if value and (masked := self._masked(value, stacks, is_excerpt=name in EXCERPT_FIELDS)) != value:
+            if value and name != _POINTS and (masked := self._masked(value, stacks, is_excerpt=name in EXCERPT_FIELDS)) != value:
                 changes[name] = masked
         return msgspec.structs.replace(record, **changes) if changes else record
 

@@ -46,6 +46,7 @@ async def read_usage(cluster: ClusterClient, query: UsageQuery) -> UsageHistory:
         points=query.points,
         totals=is_plotted and not query.route,
         marks=is_plotted,
+        masked=is_plotted,
     )
     history = await cluster.call(USAGE_HISTORY, request)
     if not query.route:

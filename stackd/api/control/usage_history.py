@@ -28,6 +28,8 @@ class UsageHistoryRequest(Message, frozen=True, kw_only=True):
     points: int = 0
     totals: bool = False
     marks: bool = False
+    masked: bool = False
+    """Hides the private values in excerpts of logs, for the dashboard."""
 
 
 class ServicePoint(View, frozen=True, kw_only=True):

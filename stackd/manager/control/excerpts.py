@@ -9,13 +9,14 @@ from typing import Any
 from stackd.api.control.applications import DEPLOYMENT
 from stackd.api.control.releases import RELEASES
 from stackd.api.control.service import HISTORY
+from stackd.api.control.usage_history import USAGE_HISTORY
 from stackd.api.control.why import WHY
 from stackd.api.rpc.method import AnyMethod, Caller
 from stackd.api.rpc.router import Handlers
 from stackd.engine.state.view import View
 from stackd.redaction.excerpts import ExcerptMask, OpenBlob
 
-_METHODS: tuple[AnyMethod, ...] = (DEPLOYMENT, HISTORY, RELEASES, WHY)
+_METHODS: tuple[AnyMethod, ...] = (DEPLOYMENT, HISTORY, RELEASES, USAGE_HISTORY, WHY)
 """The methods whose request has `masked`."""
 
 

@@ -4,7 +4,7 @@ import { POINTS, charts, momentHref, scopePath, slowestTime } from './charts.js'
 import { h } from './dom.js';
 import { eventLabel } from './events.js';
 import { query, setFilter } from './filters.js';
-import { bytes, exactTime, labelled, percent, shortHash, showAllButton, table, withCode } from './format.js';
+import { bytes, dateAndMinute, exactTime, labelled, percent, shortHash, showAllButton, table, withCode } from './format.js';
 import { polled } from './requests.js';
 
 const PERIODS = { '1h': ['1 hour', 3600], '24h': ['24 hours', 86_400], '7d': ['7 days', 7 * 86_400], '30d': ['30 days', 30 * 86_400] };
@@ -88,7 +88,9 @@ export function comparison(ui, history, hrefOf) {
       ...[summary.requests, summary.errors, summary.slow].map((count) => count.toLocaleString()),
       slowestTime(summary),
     ]);
-  const section = (title, headings, rows) => rows.length > 0 && h('section.wide', { key: title }, h('h2', {}, title), shortTable(ui, title, headings, rows));
+  const period = () => h('span.muted', {}, ` (${dateAndMinute(history.since)} to ${dateAndMinute(history.until)})`); // old data may cover more
+  const section = (title, headings, rows) =>
+    rows.length > 0 && h('section.wide', { key: title }, h('h2', {}, title, period()), shortTable(ui, title, headings, rows));
   return [
     section('Services', ['Service', 'Highest memory', 'Mean memory', 'Highest CPU', 'Mean CPU', 'Restarts'], services),
     section('Routes', ['Route', 'Service', 'Requests', '5xx', 'Over 1 s', 'p95'], routes),
