@@ -84,4 +84,4 @@ def test_dashboard_updates_end_with_a_message_when_access_is_revoked(tmp_path: P
     async def scenario(cluster: ThreadedClusterClient) -> list[Any]:
         return [json.loads(message) async for message in follow_updates(cluster)]
 
-    assert run_scenario(tmp_path, scenario) == [{"whole": True}, {"lost": "ann may not call Picture any more"}]
+    assert run_scenario(tmp_path, scenario) == [{"whole": True}, {"lost": "ann may not call Picture any more", "denied": True}]
