@@ -166,6 +166,8 @@ def test_refused_action_says_why_and_cannot_be_confirmed(team):
     for view, button in (("", "Sync now"), ("stack/shop", "Restart…"), (WEB, "Scale…"), ("nodes", "Drain…")):
         team.browser.visit(view, button)
         team.browser.activate(button)
+        team.browser.wait_for("your role is viewer")
+        team.browser.press("Escape")
         assert "your role is viewer" in team.browser.run("document.activeElement.title")
 
 

@@ -45,6 +45,7 @@ def test_page_that_opens_in_an_outage_claims_nothing_and_then_loads_with_the_rig
         browser.wait_for("Requires the deployer role; your role is viewer")
 
 
+@pytest.mark.long
 def test_requests_and_dialogs_that_failed_in_an_outage_are_repeated(browser, cluster):
     with running_dashboard(cluster) as server:
         browser.open(server.link(), "shop")
@@ -58,6 +59,7 @@ def test_requests_and_dialogs_that_failed_in_an_outage_are_repeated(browser, clu
         browser.wait_until_gone("not available")
 
 
+@pytest.mark.long
 def test_page_forgets_logs_and_state_once_its_user_is_refused(browser, cluster):
     with running_dashboard(cluster, lines=["card ending in 4242"]) as server:
         browser.open(server.link(), "shop")
@@ -76,6 +78,7 @@ def test_password_in_a_crash_is_masked_on_the_cards_and_in_every_response(browse
         assert PASSWORD not in browser.run(WHOLE_STATE)
 
 
+@pytest.mark.long
 def test_failed_run_is_found_from_its_job_and_its_event_after_later_runs(browser):
     cluster = a_recent_cluster(1)
     cluster.run(a_spec("slow", restart=once()), scheduled())
@@ -95,6 +98,7 @@ def test_failed_run_is_found_from_its_job_and_its_event_after_later_runs(browser
             assert server.log_requests[-1].name == failed.failed_tasks[0]
 
 
+@pytest.mark.long
 def test_log_keeps_its_search_over_a_reload_and_its_place_while_the_tab_is_hidden(browser, cluster):
     with running_dashboard(cluster, lines=[f"row {number}" for number in range(300)]) as server:
         browser.open(server.link(), "shop")
@@ -120,6 +124,7 @@ def test_log_keeps_its_search_over_a_reload_and_its_place_while_the_tab_is_hidde
         )
 
 
+@pytest.mark.long
 def test_search_dialog_puts_the_exact_name_first_and_follows_the_arrow_keys(browser, cluster):
     with running_dashboard(cluster) as server:
         browser.open(server.link(), "shop")

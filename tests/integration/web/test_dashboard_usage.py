@@ -115,6 +115,7 @@ def test_click_beside_a_spike_of_the_month_leads_to_the_requests_events_and_logs
         browser.wait_for(text)
     assert "The requests of host2 are missing" in browser.text()
     logs = server.log_requests[-1]
+    assert logs.name == "shop"
     assert (logs.since_ns, logs.until_ns, logs.follow) == (SPIKE - 30 * SECOND, SPIKE + 90 * SECOND, False)
     browser.resize(320)
     assert browser.run("document.documentElement.scrollWidth - innerWidth") <= 0
@@ -122,6 +123,7 @@ def test_click_beside_a_spike_of_the_month_leads_to_the_requests_events_and_logs
     assert browser.console == []
 
 
+@pytest.mark.long
 def test_usage_view_compares_services_and_its_plots_work_by_keyboard(browser, server):
     browser.visit("usage?period=7d", "Disk / on host1")
     browser.wait_for("Highest memory")

@@ -100,7 +100,7 @@ export function logPane(root, { stack, service, task, period }) {
   let lastQuery;
   const open = () => {
     const text = search.value,
-      query = { name: service ?? stack, search: filter.checked ? text : '', only_stderr: stderr.checked, ...past };
+      query = { name: service || stack, search: filter.checked ? text : '', only_stderr: stderr.checked, ...past };
     if (lastQuery !== JSON.stringify([query, text])) {
       lastQuery = JSON.stringify([query, text]);
       list.replaceChildren();
