@@ -139,3 +139,32 @@ def test_pane_covers_22_services(pane):
     pane.apply("big", **{name: service(f"echo {name} is up; sleep 3600") for name in names})
     pane.browser.visit("stack/big", "Placement")
     pane.until(lambda: sorted(pane.lines()) == [f"{name} is up" for name in names], "each service has its line")
+
+
+def test_phrase_is_found_across_colours_and_stderr_before_the_tail(pane):
+    pane.apply("till", web=service(r"printf '\033[31mERROR\033[0m payment declined\n' >&2; seq 400 700; sleep 3600"))
+    assert "declined" not in pane.browser.visit("stack/till", "700")
+    pane.toggle("stderr")
+    pane.until(lambda: pane.lines() == ["ERROR payment declined"], "the stored stderr is shown")
+    pane.search("error payment")
+    pane.wait_for_count("1 found")
+    assert "declined" in pane.node.cli("logs", "till", "--grep", "^ERROR payment").err
+
+
+def test_run_that_timed_out_keeps_its_whole_output_after_its_task_is_gone(pane):
+    job = {"deploy": {"mode": "replicated-job"}, "x-stackd": {"run": {"schedule": "by-hand", "timeout": "15s"}}}
+    pane.apply("dues", sum=service("seq 20; sleep 3600", **job))
+    assert pane.node.cli("run", "dues_sum", seconds=200).code != 0
+    (failed,) = pane.node.services()["dues_sum"].runs.failed
+    pane.apply("dues", sum=service("echo balanced", **job))
+    for _ in range(6):
+        pane.cli("run", "dues_sum")
+    (task,) = failed.failed_tasks
+    assert task not in pane.cli("service", "ps", "dues_sum", "-o", "json")
+    assert f"`stackd logs {task}`" in pane.cli("service", "inspect", "dues_sum")
+    assert len(pane.cli("logs", task).splitlines()) == 20
+
+    pane.browser.visit("stack/dues", "timed out after 15")
+    pane.browser.activate(f"Run {failed.number}")
+    pane.until(lambda: pane.lines() == [str(number) for number in range(1, 21)], "the run's whole output is shown")
+    assert set(pane.browser.run(TEXTS % "li > b")) == {f"run {failed.number}"}
