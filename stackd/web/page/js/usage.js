@@ -58,7 +58,7 @@ export function usageView(ui, stack = '', service = '') {
   return [
     h('header.title', { key: 'title' }, h('h1', {}, 'Usage', stack && [' of ', scopeTitle(scope)]), h('div.actions', {}, periodButtons(period))),
     h('section.wide.usage', { key: 'plots' }, charts(history, scope)),
-    comparison(ui, recent(ui, scope, period, 0), (part) => usageHref(part, period)),
+    history && comparison(ui, recent(ui, scope, period, 0), (part) => usageHref(part, period)), // the plots get the nodes' time first
     marks && h('section.wide', { key: 'marks' }, h('h2', {}, 'Releases and incidents'), marks),
   ];
 }
