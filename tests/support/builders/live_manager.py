@@ -146,7 +146,15 @@ class FakeAgentSession:
         return works
 
     async def read(
-        self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
+        self,
+        task_id: str,
+        *,
+        follow: bool,
+        tail: int,
+        since: Instant,
+        until: int = 0,
+        grep: str = "",
+        only_stderr: bool = False,
     ) -> AsyncGenerator[Sequence[LogLine]]:
         self.open += 1
         try:
@@ -193,7 +201,15 @@ class EndlessLogs:
         return self
 
     async def read(
-        self, task_id: str, *, follow: bool, tail: int, since: Instant, until: int = 0, grep: str = ""
+        self,
+        task_id: str,
+        *,
+        follow: bool,
+        tail: int,
+        since: Instant,
+        until: int = 0,
+        grep: str = "",
+        only_stderr: bool = False,
     ) -> AsyncGenerator[Sequence[LogLine]]:
         while True:
             self.taken += 1

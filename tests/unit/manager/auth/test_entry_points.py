@@ -20,13 +20,16 @@ from stackd.api.control.logs import LOGS, LogsRequest
 from stackd.api.control.networks import NETWORKS
 from stackd.api.control.plans import PLAN_NODE_LOSS, PLAN_SOURCE, PlanNodeLossRequest, PlanSourceRequest
 from stackd.api.control.releases import RELEASES, ReleasesRequest
+from stackd.api.control.requests import REQUESTS, RequestSearch
 from stackd.api.control.revisions import DIFF, DiffRequest
 from stackd.api.control.service import EVENTS, HISTORY, INSPECT, EventsRequest, HistoryRequest, NameRequest
-from stackd.api.control.stats import HOST_STATS, STATS_HISTORY, StatsHistoryRequest
+from stackd.api.control.stats import HOST_STATS
 from stackd.api.control.urls import URLS, UrlsRequest
+from stackd.api.control.usage_history import USAGE_HISTORY, UsageHistoryRequest
 from stackd.api.control.why import WHY, WhyRequest
 from stackd.api.rpc.method import Empty, Streaming
 from stackd.base.errors import StackdError
+from stackd.base.time import Instant
 from stackd.daemon.docker_api import networks, router, swarm
 from stackd.docker_api import get_routes
 from stackd.engine.state.values import UserRole
@@ -68,7 +71,7 @@ DOCKER = {
     "local only": "POST /swarm/init, POST /swarm/join, POST /swarm/leave, POST /swarm/unlock",
 }
 DASHBOARD = {
-    "viewer": "watch, logs, usage, host-usage, why, plan, node-loss, releases, definition, urls, "
+    "viewer": "watch, logs, usage, requests, host-usage, why, plan, node-loss, releases, definition, urls, "
     "history, diff, deployment, variables, build-logs, build-log",
     "deployer": "sync, prune, approve, hasten, follow, retry, revision, release, rollback, restart, scale, pause, resume, "
     "run, stop, start",
@@ -77,7 +80,8 @@ DASHBOARD = {
 DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
     "watch": (WATCH_DASHBOARD, Empty()),
     "logs": (LOGS, LogsRequest(name="x")),
-    "usage": (STATS_HISTORY, StatsHistoryRequest(stack="shop")),
+    "usage": (USAGE_HISTORY, UsageHistoryRequest(since=Instant(0), stack="shop")),
+    "requests": (REQUESTS, RequestSearch(names=("shop",))),
     "host-usage": (HOST_STATS, Empty()),
     "releases": (RELEASES, ReleasesRequest(stack="shop")),
     "definition": (INSPECT, NameRequest(name="x")),
@@ -95,6 +99,7 @@ DASHBOARD_READS: dict[str, tuple[Any, Any]] = {
 DASHBOARD_FILES = {
     "/",
     "/door.js",
+    "/sign-in-hint",
     "/favicon.ico",
     "/enter",
     "/{home}/sign-out",
