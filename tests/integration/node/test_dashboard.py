@@ -20,6 +20,8 @@ from tests.support.hosts.namespaces import Host, loopback_host
 from tests.support.hosts.node import RunningNode
 
 MARKUP = "<img src=x onerror=document.title=1>"
+ENCODED_MARKUP = "".join(f"\\{ord(character):03o}" for character in MARKUP)
+"""Cards mask what a service's command and variables contain."""
 
 BAD = f"""\
 name: bad
@@ -30,7 +32,8 @@ services:
     command:
       - sh
       - -c
-      - echo '{MARKUP}' >&2; exit 3
+      - printf '{ENCODED_MARKUP} %s\\n' "$$API_KEY" >&2; exit 3
+    environment: {{API_KEY: sk_live_4eC39Hq}}
     deploy:
       restart_policy: {{delay: 200ms}}
 """
@@ -70,7 +73,7 @@ def test_dashboard_shows_services_and_failures_and_updates_live(process_node: Ru
         shown = browser.open(link, "Needs attention")
         assert "1 problem needs attention" in shown
         assert "bad_loop.1 failed" in shown
-        assert MARKUP in shown
+        assert f"{MARKUP} (hidden)" in shown
 
         (node.source / "bad.yaml").unlink()
         browser.run("location.hash = '#/stack/work/work_job'")
