@@ -62,7 +62,9 @@ class ExcerptMask:
     def _masked_fields(self, record: msgspec.Struct, stacks: Stacks) -> msgspec.Struct:
         changes = {}
         for name, value in msgspec.structs.asdict(record).items():
-            if value and name != _POINTS and (masked := self._masked(value, stacks, is_excerpt=name in EXCERPT_FIELDS)) != value:
+            if not value or name == _POINTS:
+                continue
+            if (masked := self._masked(value, stacks, is_excerpt=name in EXCERPT_FIELDS)) != value:
                 changes[name] = masked
         return msgspec.structs.replace(record, **changes) if changes else record
 
