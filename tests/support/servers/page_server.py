@@ -36,7 +36,7 @@ class Server:
         try:
             while (request := await reader.readuntil(b"\r\n\r\n")) and await self._respond(request, writer):
                 pass
-        except asyncio.IncompleteReadError, OSError:
+        except (asyncio.IncompleteReadError, OSError):
             pass  # the client disconnected
         finally:
             self._clients.discard(client)
