@@ -242,7 +242,12 @@ def test_published_port_is_released_as_soon_as_its_task_stops(tmp_path: Path) ->
     drive(tmp_path, script)
 
 
-def test_executor_repairs_external_changes_to_the_bridge_and_its_nftables_rules(tmp_path: Path) -> None:
+def test_executor_repairs_external_changes_to_the_bridge_and_its_nftables_rules(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # While the bridge has no route, another test's daemon could take a subnet from the start of the pools.
+    choose_subnet = ipam.choose_subnet
+    monkeypatch.setattr(ipam, "choose_subnet", lambda taken, pools: choose_subnet(taken, pools[1:]))
     port = free_port()
 
     async def script(bench: ProcessHarness) -> None:
