@@ -27,7 +27,7 @@ from stackd.manager.deploy.staging import prepare
 from stackd.spec.stack import FailureAction, Healthcheck, Mount, MountType, Placement, RestartCondition, UpdateOrder, WhenLost
 from tests.support.simulator.cluster import Violation
 from tests.support.simulator.deployment_scenarios import DEPLOYMENT_SCENARIOS
-from tests.support.simulator.drain_scenarios import DRAIN_SCENARIOS
+from tests.support.simulator.drain_scenarios import DRAIN_SCENARIOS, IN_ZONE_A
 from tests.support.simulator.fencing import STOP_GRACE_SECONDS
 from tests.support.simulator.scenario_driver import ScenarioDriver, with_deadline, with_image, with_start_first_drain, with_task
 from tests.support.simulator.stacks import a_service, a_stack
@@ -56,7 +56,6 @@ once.
 """
 
 UNSATISFIABLE = Placement(constraints=("node.labels.disk == tape",))
-IN_ZONE_A = Placement(constraints=("engine.labels.zone == a",))
 
 MANY_SPECS = 2_100
 """Number of service specs that is large enough to exceed the limit on records changed by one Raft log entry."""
