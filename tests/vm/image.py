@@ -56,7 +56,7 @@ class Image:
         self.tree.satisfy([*_BOOT_PACKAGES, *_PACKAGES.split(), *package_relations(package, "Depends")])
         self._install_old_release()
         self._add_package(package)
-        self._configure()
+        self.configure()
         self.tree.run(
             """
             systemctl enable systemd-resolved
@@ -73,7 +73,7 @@ class Image:
             self.tree.root.parent.mkdir(parents=True, exist_ok=True)
             subprocess.run(["cp", "--archive", tree.root, self.tree.root], check=True)
         self.tree.satisfy(_BOOT_PACKAGES)
-        self._configure()
+        self.configure()
 
     def write_disk(self) -> None:
         (self.tree.root / "usr/sbin/policy-rc.d").unlink()
@@ -108,7 +108,7 @@ class Image:
         shutil.copy(package, self.tree.root / "root")
         self.tree.precompile(package)
 
-    def _configure(self) -> None:
+    def configure(self) -> None:
         root = self.tree.root
         if not self.key.exists():
             subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.key], check=True)

@@ -1,0 +1,1 @@
+"""Trials of mirrored volumes on guests with a real DRBD."""
