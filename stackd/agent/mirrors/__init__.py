@@ -1,0 +1,1 @@
+"""Keeps this node's copies of mirrored volumes as the leader orders. `next_action` has the rules; start there."""
