@@ -2,7 +2,6 @@
 
 import pytest
 
-from stackd.base.time import SECOND
 from tests.explore.checks.hints import Hints
 from tests.explore.data.operations import BACKUP_SECONDS
 from tests.explore.run import Step
@@ -41,18 +40,18 @@ class RestoredWhenLost(Shape):
         return {"web": web}
 
 
-def test_an_automatic_restore_brings_back_the_rows_of_an_anonymous_volume(monkeypatch):
-    monkeypatch.setattr("stackd.manager.volumes.auto_restore.LOST_AFTER", 10 * SECOND)
+def test_an_automatic_restore_brings_back_the_rows_of_an_anonymous_volume():
     shape = RestoredWhenLost(
         "both", replicas=1, has_rows=True, data_mount=ANONYMOUS, dialect="compose", prelude=("add-target",)
     )
     with simulation(shape, seed=1) as (run, advance):
         world, (before,) = run.world, run.serving()
+        assert advance(run.stackd("cluster", "update", "--lost-after", "2m", "-o", "json")).exit_code == 0
         advance(run.wait(BACKUP_SECONDS))
         advance(world.set_powered(before.node, False))
         *_, saved = (one.rows for one in world.target.stored.values() if one.snapshot.volume == world.volume)
         world.permitted.append(saved.__eq__)
-        advance(run.wait(90))
+        advance(run.wait(200))
         (after,) = run.serving()
         assert saved
         assert world.rows_on(after.node)[: len(saved)] == saved

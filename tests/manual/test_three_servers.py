@@ -78,6 +78,7 @@ def back_up_database(shop):
     shop.follow(PAGE[heading])
     shop.add_keys(PAGE[heading, 1])
     shop.follow(PAGE[heading, 2])
+    shop.laptop.run(f"stackd cluster update --lost-after {LOST_AFTER_SECONDS}s")
 
 
 def share_one_address(shop):

@@ -41,6 +41,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     - `log_retention_seconds` and `log_max_bytes` limit the logs of removed tasks on each node.
     - `path_mtu` limits the size of the tasks' packets between nodes, with their encapsulation; 0 removes the limit.
     - `encrypt_traffic` sends all of the tasks' traffic between nodes through WireGuard.
+    - `lost_after_seconds` is the time for which a node must be down before its data is replaced.
     """
 
     history: int | None = None
@@ -71,6 +72,7 @@ class ClusterRequest(Message, frozen=True, kw_only=True):
     dashboard: str | None = None
     path_mtu: int | None = None
     encrypt_traffic: bool | None = None
+    lost_after_seconds: int | None = None
 
     def __repr__(self) -> str:
         return "ClusterRequest()"

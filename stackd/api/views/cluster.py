@@ -37,6 +37,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     - `audit_days`: the retention of the audit log, or 0 until all managers support it.
     - `notify`: the secrets that hold the cluster-wide notification targets.
     - `path_mtu`: the size limit of the tasks' packets between nodes, or 0 if nodes only measure it.
+    - `lost_after_seconds`: the time for which a node must be down before its data is replaced.
     """
 
     id: str
@@ -65,6 +66,7 @@ class ClusterView(View, frozen=True, kw_only=True):
     dashboard_url: str = ""
     path_mtu: int = 0
     encryption: EncryptionView | None = None
+    lost_after_seconds: int = 0
 
 
 class RootRotationView(View, frozen=True, kw_only=True):

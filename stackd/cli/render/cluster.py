@@ -71,6 +71,7 @@ def _settings(settings: ClusterView) -> dict[str, str]:
         "Host names": f"certificates from {settings.acme_directory}{_acme_challenge(settings)}" if settings.acme_email else "",
         **_ingress(settings.ingress),
         "Backups": f"{settings.backup_schedule} to {settings.backup_to}" if settings.backup_to else "",
+        "Lost after": human_duration(settings.lost_after_seconds).lower() if settings.lost_after_seconds else "",
         "Notify": ", ".join(settings.notify),
         "Images": f"pushed images are kept for {human_duration(retention).lower()}, or longer if needed" if retention else "",
         "Secrets": "shared by all stacks" if HOST in settings.allowed else "isolated per source",

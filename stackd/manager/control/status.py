@@ -220,6 +220,7 @@ class StatusHandlers:
             pushed_image_retention_ns=None if retention is None else Duration(retention * SECOND),
             log_retention_ns=None if (seconds := request.log_retention_seconds) is None else Duration(seconds * SECOND),
             log_max_bytes=request.log_max_bytes,
+            lost_after_ns=None if request.lost_after_seconds is None else Duration(request.lost_after_seconds * SECOND),
         )
         if request.acme_dns and command.acme is not None and command.acme.email:
             await check_dns_provider(self._view, self._sealer.open_blob, command.acme)

@@ -19,6 +19,7 @@ from stackd.base.time import MINUTE, SECOND, Instant, after
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.slots.slots import is_only_silent
 from stackd.engine.state.model import Service
+from stackd.engine.state.nodes.absence import lost_at
 from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.values import SYSTEM, NodeState
 from stackd.engine.state.view import View
@@ -38,9 +39,6 @@ from stackd.manager.volumes.moves import volume_group
 from stackd.spec.stack import WhenLost
 
 log = logging.getLogger(__name__)
-
-LOST_AFTER = 10 * MINUTE
-"""Time for which a node must be down before its volumes are restored. Most nodes return sooner, with their data."""
 
 POLL_INTERVAL_SECONDS = 20.0
 RETRY = 5 * MINUTE
@@ -83,8 +81,8 @@ def find_lost_volumes(view: View, now: Instant) -> Iterator[LostVolumeGroup]:
 
 
 def _due_at(view: View, copy: Volume) -> Instant | None:
-    """Return when an absent copy counts as lost: at once if its node was removed, and otherwise after LOST_AFTER. Return None
-    if the copy is there, or has left with its node.
+    """Return when an absent copy counts as lost: at once if its node was removed, and otherwise after a wait. Return None
+    if the copy is there, has left with its node, or is on a node that is being rebooted.
     """
     if has_left(view, copy):
         return None
@@ -98,7 +96,7 @@ def _due_at(view: View, copy: Volume) -> Instant | None:
         absent_since.append(max(status.at, status.host_lost_at))
     if not absent_since:
         return None
-    return after(min(absent_since), LOST_AFTER)
+    return lost_at(view, copy.node_id, min(absent_since))
 
 
 def _restored_part(view: View, group: LostVolumeGroup, now: Instant) -> Volume | None:

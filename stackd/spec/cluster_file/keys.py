@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from stackd.base.time import DAY
+from stackd.base.time import DAY, MINUTE
 from stackd.spec.cluster_file.columns import Key, Kind
 
 CLUSTER_FILE = ".stackd-cluster.yaml"
@@ -139,6 +139,15 @@ SETTINGS = _group(
         "Remove pushed images after this time, such as 720h, unless a service or rollback needs them (default: 0, keep all).",
         "--pushed-image-retention",
         field="pushed_image_retention_ns",
+    ),
+    Key(
+        "lost_after",
+        Kind.DURATION,
+        "Time for which a node must be down before stackd replaces its data, as for `when_lost: restore` (default: 10m; at "
+        "least 2m).",
+        "--lost-after",
+        field="lost_after_ns",
+        unset=10 * MINUTE,
     ),
     Key(
         "log_retention",

@@ -8,7 +8,6 @@ import pytest
 
 from stackd.api.control.service import STATUS
 from stackd.api.rpc.method import Empty
-from stackd.base.time import SECOND
 from stackd.manager.views.volumes.leaving import plan_leave
 from tests.explore.data.operations import RESTORE_SECONDS
 from tests.explore.run import Step
@@ -16,12 +15,7 @@ from tests.explore.search import simulation
 from tests.explore.shapes import SHAPES, WEB
 from tests.explore.terminal import enter
 
-LOST_AFTER_SECONDS = 40
-
-
-@pytest.fixture(autouse=True)
-def _short_wait(monkeypatch):
-    monkeypatch.setattr("stackd.manager.volumes.auto_restore.LOST_AFTER", LOST_AFTER_SECONDS * SECOND)
+LOST_AFTER_SECONDS = 120
 
 
 class Owner:
@@ -66,7 +60,9 @@ class Owner:
 @contextmanager
 def an_owner(**options):
     with simulation(replace(SHAPES["leaving"], **options), seed=1) as (run, advance):
-        yield Owner(run, advance)
+        owner = Owner(run, advance)
+        owner.type(f"cluster update --lost-after {LOST_AFTER_SECONDS}s -o json")
+        yield owner
         assert not run.violations
 
 

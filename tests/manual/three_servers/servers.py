@@ -1,7 +1,6 @@
 """Three servers with a floating address, and the ways in which one of them fails."""
 
 import subprocess
-import sys
 from contextlib import contextmanager
 
 from tests.manual.pages import Page
@@ -12,14 +11,6 @@ PATIENCE_SECONDS = 300
 
 LOST_AFTER_SECONDS = 130
 """Takes the place of the 10 minutes before a restore. It exceeds the limit for a push, which a restore therefore can't help."""
-
-_DAEMON = f"""
-from stackd.cli.main import main
-from stackd.manager.volumes import auto_restore
-auto_restore.LOST_AFTER = {LOST_AFTER_SECONDS} * auto_restore.SECOND
-main()
-"""
-DAEMON = (sys.executable, "-c", _DAEMON)
 
 
 class Servers:

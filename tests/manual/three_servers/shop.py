@@ -9,7 +9,7 @@ import yaml
 
 from tests.integration.backup.backup_servers_support import s3_server
 from tests.manual.pages import ROOT, shows
-from tests.manual.three_servers.servers import DAEMON, Servers
+from tests.manual.three_servers.servers import Servers
 from tests.released.untidy.servers import images
 from tests.released.untidy.visitor import Visitor
 from tests.support.builders.sources import write
@@ -104,7 +104,7 @@ def unlaunched_shop(home):
     for bucket in ("uploads", "backups"):
         (home / "s3" / bucket).mkdir(parents=True)
     with (
-        laptop_with_servers(home, 3, DAEMON) as laptop,
+        laptop_with_servers(home, 3) as laptop,
         s3_server(home / "s3", laptop.where, laptop.addresses[-1]) as (_, location),
         closing(Servers(laptop.cluster)) as servers,
     ):

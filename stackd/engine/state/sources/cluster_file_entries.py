@@ -45,6 +45,7 @@ def stored_entries(view: View) -> dict[str, Any]:
             "backup": cluster.backup,
             "notify": cluster.notify,
             "pushed_image_retention": cluster.pushed_image_retention_ns,
+            "lost_after": cluster.lost_after_ns,
             "log_retention": cluster.log_retention.age_ns,
             "log_max_size": cluster.log_retention.max_bytes,
             "acme": cluster.acme,

@@ -7,8 +7,10 @@ import pytest
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.base.errors import StackdError
 from stackd.base.time import MINUTE, Instant
-from stackd.engine.admit.inputs import ReportNode
-from stackd.engine.state.values import NodeState
+from stackd.engine.admit.inputs import ReportNode, UpdateNode
+from stackd.engine.admit.inputs.nodes import RebootStep
+from stackd.engine.state.values import SYSTEM, NodeState
+from stackd.engine.state.values.reboots import RebootStage
 from stackd.manager.volumes.auto_restore import choose_restore_node, find_lost_volumes
 from stackd.spec.stack import WhenLost
 from tests.unit.manager.volumes.auto_restore_support import FlakyBackups, a_cluster
@@ -59,3 +61,10 @@ def test_volume_is_lost_only_ten_minutes_after_its_host_has_ceased_to_answer() -
     cluster.submit(ReportNode(id=down.id, state=NodeState.DOWN))
     assert not any(find_lost_volumes(cluster.view, cluster.now + 9 * MINUTE))
     assert any(find_lost_volumes(cluster.view, cluster.now + 10 * MINUTE))
+
+
+def test_nothing_is_restored_for_a_node_that_is_being_rebooted() -> None:
+    cluster = a_cluster()
+    (down,) = cluster.view.nodes_in(NodeState.DOWN)
+    cluster.submit(UpdateNode(id=down.id, principal=SYSTEM, reboot=RebootStep(stage=RebootStage.PREPARING)))
+    assert not any(find_lost_volumes(cluster.view, cluster.now + 600 * MINUTE))

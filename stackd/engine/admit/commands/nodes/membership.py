@@ -11,6 +11,7 @@ import msgspec
 from stackd.base.ids import NodeId
 from stackd.base.records import pairs
 from stackd.engine.admit.commands.nodes.lifecycle import delete_node
+from stackd.engine.admit.commands.nodes.reboots import REBOOT_EVENTS, with_reboot
 from stackd.engine.admit.commands.services.member_stops import check_drain
 from stackd.engine.admit.inputs import AdmitNode, Applied, LeaveCluster, ReportManagers, UpdateNode
 from stackd.engine.admit.refusal import Refusal
@@ -41,7 +42,7 @@ def update_node(draft: Draft, dirty: Dirty, given: UpdateNode) -> Applied:
     node = _node(draft, given.id)
     if node.leaving:
         raise Refusal("node.leaving", f"{_name(draft, node.id)} is leaving the cluster")
-    changed = _with_labels(_with_availability(node, given), given)
+    changed = _with_labels(_with_availability(with_reboot(draft, node, given), given), given)
     if given.role is not None and given.role is not node.role:
         if given.role is Role.WORKER:
             _check_not_last(draft, node)
@@ -126,6 +127,8 @@ def _with_labels(node: Node, given: UpdateNode) -> Node:
 
 def _emit_node_events(draft: Draft, before: Node, after: Node, given: UpdateNode) -> None:
     name = _name(draft, before.id)
+    if after.reboot is not None and after.reboot != before.reboot:
+        draft.event("node.reboot", name, REBOOT_EVENTS[after.reboot.stage], principal=given.principal)
     if after.availability is not before.availability:
         draft.event("node.availability", name, f"availability set to {after.availability}", principal=given.principal)
     if after.role is not before.role:

@@ -19,6 +19,7 @@ settings:
   backup: {{to: offsite, schedule: "0 5 * * *"}}
   notify: [chat]
   pushed_image_retention: 36h
+  lost_after: 3m
   log_retention: 30d
   log_max_size: 5g
   acme: {{email: ops@example.test, eab_kid: k1, eab_key: ./word.enc, challenge: dns-01, dns: cloudflare, dns_secret: chat}}

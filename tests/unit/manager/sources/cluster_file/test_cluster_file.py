@@ -264,7 +264,7 @@ def test_a_plan_lists_entries_without_their_secrets():
     async def story(cluster):
         cluster.commit(FILES | {CLUSTER_FILE: EVERYTHING})
         plan = await cluster.plan()
-        assert {"+ create users.ann  (.stackd-cluster.yaml:34)", "    password: (hidden)"} <= set(plan.outline)
+        assert {"+ create users.ann  (.stackd-cluster.yaml:35)", "    password: (hidden)"} <= set(plan.outline)
         assert not any(secret in repr(plan) for secret in (WORD, STACK_KEY))
 
     play_managed(story)
