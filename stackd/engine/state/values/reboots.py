@@ -29,7 +29,7 @@ class Reboot(Record):
     stage: RebootStage
     at: Instant
     availability: Availability
-    """What the node had before, and gets back."""
+    """The availability that the node had before, and gets back."""
     boot: str
     """The kernel's boot ID before the reboot."""
     command_digest: str = ""
