@@ -67,7 +67,9 @@ UNREACHABLE = {
 def played(request: pytest.FixtureRequest) -> list[RunResult]:
     """Run the scenarios and the selected seeds, and return their results."""
     chosen = [item.callspec.params["seed"] for item in request.session.items if _is_a_history(item)]  # type: ignore[attr-defined]
-    return list(run_all(chosen, PROCESSES))
+    if any(item.name == test_simulation_runs_cover_every_required_event_and_branch.__name__ for item in request.session.items):
+        chosen += SEEDS  # also in a resumed run, which leaves out the seeds that have passed
+    return list(run_all(dict.fromkeys(chosen), PROCESSES))
 
 
 def _is_a_history(item: pytest.Item) -> bool:
@@ -93,8 +95,6 @@ def test_every_scripted_scenario_reaches_its_intended_corner_case_and_converges(
 @pytest.mark.timeout(1800)
 def test_simulation_runs_cover_every_required_event_and_branch(played: list[RunResult]) -> None:
     """A run that never drains a node proves nothing about draining."""
-    if len(played) < len(SEEDS) + len(SCENARIOS):
-        pytest.skip("not all seeds were run")
     counts, wanted = total_coverage(played), load_required_coverage()
     print("\n".join(format_table(counts, wanted)))
     assert missing_events(counts, wanted) == sorted(UNREACHABLE)
