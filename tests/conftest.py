@@ -19,8 +19,10 @@ from tests.support.file_queue import FileQueue
 from tests.support.file_times import FileTimes
 from tests.support.hosts.warm_cli import WARM_CLI
 from tests.support.interruption import Interruption
+from tests.support.long_sample import LongSample
 from tests.support.needs import lack_of
 from tests.support.own_checkout import hide_own_checkout
+from tests.support.passed_tests import PassedTests, deselect
 from tests.support.registry_isolation import disable_tag_resolution
 
 # CI and `make test` use the same Hypothesis examples every time, so that a failure is caused by the change. Other runs search
@@ -66,6 +68,11 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(FileTimes(os.environ.pop("STACKD_FILE_TIMES", "")))
     if folder := os.environ.pop("STACKD_FILE_QUEUE", ""):
         config.pluginmanager.register(FileQueue(folder, os.environ.get("STACKD_SHUFFLE", "")), "file_queue")
+    if path := os.environ.pop("STACKD_PASSED_TESTS", ""):
+        config.pluginmanager.register(PassedTests(path, config.rootpath))
+    if seed := os.environ.pop("STACKD_SAMPLE", ""):
+        end = float(os.environ.pop("STACKD_SAMPLE_END", "inf"))
+        config.pluginmanager.register(LongSample(seed, os.environ.pop("STACKD_SAMPLE_PLAN", ""), end))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -93,6 +100,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if not os.environ.get("STACKD_LONG"):
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
         items[:] = [item for item in items if not item.get_closest_marker("long")]
+    if hasattr(config, "workerinput"):  # one of xdist's workers, which has no `PassedTests` of its own
+        deselect(config, items, config.workerinput.get("passed_tests", ()))
 
 
 def pytest_runtest_logstart() -> None:

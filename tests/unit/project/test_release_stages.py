@@ -2,53 +2,19 @@
 
 import os
 import re
-import shutil
-import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from tests.support.cpu_time import CpuClock
+from tests.unit.project.stages_support import ROOT, copy_of_ci, stages_of
 
 pytestmark = pytest.mark.slow
-
-ROOT = Path(__file__).parents[3]
-
-STAGES = """
-SEARCHES=(explore)
-RELEASE=(test)
-DEFAULT=(test)
-SCHEDULED=(seeds)
-stage_seeds() { echo ran seeds; }
-install_base() { :; }
-install_test_programs() { :; }
-make() { :; }
-stage_explore() { echo ran explore; eval "$DURING_SEARCH"; }
-stage_test() { echo ran test; eval "$DURING_TEST"; }
-stages=()
-"""
 
 
 @pytest.fixture
 def run(tmp_path):
-    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
-    shutil.copy(ROOT / ".python-version", tmp_path)
-    (tmp_path / "tests/support").mkdir(parents=True)
-    shutil.copy(ROOT / "tests/support/cpu_time.py", tmp_path / "tests/support")
-    script = tmp_path / ".ci/run"
-    before, after = script.read_text().split("\nstages=()\n")
-    script.write_text(before + STAGES + after)
-
-    def run(stage="release", during_test="", during_search=""):
-        variables = {"PATH": os.environ["PATH"], "DURING_TEST": during_test, "DURING_SEARCH": during_search}
-        return subprocess.run([script, stage], env=variables, capture_output=True, text=True, check=False)
-
-    return run
-
-
-def stages_of(done):
-    return sorted(line.split()[1] for line in done.stdout.splitlines() if line.startswith("ran "))
+    return copy_of_ci(tmp_path)
 
 
 @pytest.mark.parametrize(("name", "stages"), [("fix", ["explore", "test"]), ("scheduled", ["seeds"])])

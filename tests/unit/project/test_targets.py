@@ -30,9 +30,10 @@ def test_github_workflow_and_the_release_run_cover_every_stage():
     release = {*listed.pop("searches").split(), *listed.pop("release").split()} - {"searches"}
     scheduled = set(listed.pop("scheduled").split())
     del listed["fix"]
-    assert stages_of_workflow("ci.yml") == release
+    (default,) = re.findall(r"^DEFAULT=\((.*)\)$", (ROOT / ".ci/run").read_text(), re.MULTILINE)
+    assert stages_of_workflow("ci.yml") == release.union(default.split())
     assert stages_of_workflow("searches.yml") == scheduled
-    assert listed.keys() - release - scheduled == {"system"}, "the parts of `system` run as stages of their own"
+    assert listed.keys() - release - scheduled == {"system", "sample"}, "other stages run their tests"
 
 
 @pytest.mark.needs("actionlint")
