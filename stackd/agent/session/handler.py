@@ -28,6 +28,7 @@ from stackd.api.agent.messages import (
     SessionMessage,
     Welcome,
 )
+from stackd.api.agent.mirrors import MirrorAssignments
 from stackd.api.agent.networks import NetworkBarrier, NetworkBarrierAck
 from stackd.api.rpc.stream import Stream
 from stackd.base.time import Duration
@@ -106,6 +107,8 @@ class NodeSessionHandler:
                     self.networking.ingress.apply(message)
                 case NetworkBarrier():
                     group.create_task(self._acknowledge(message, stream))
+                case MirrorAssignments():
+                    log.warning("ignored the assignments of mirrors, which this node has not offered to keep")
                 case _:
                     requests.handle(message)
 

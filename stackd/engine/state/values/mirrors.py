@@ -118,6 +118,9 @@ class MirrorReport(Record):
     """The size of the copy's file, which is ahead of the mirror's size while that is being raised."""
     used_bytes: int = 0
     synced_percent: int = 0
+    number: int = 0
+    assigned_volumes: tuple[str, ...] = ()
+    """With `number`, a part of the assignment that came with `order`, from which the leader can re-create a lost record."""
 
 
 class IncomingVolume(Record):
