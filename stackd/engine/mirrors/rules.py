@@ -53,7 +53,7 @@ def next_order(order: MirrorOrder, reports: Iterable[MirrorReport], wishes: Wish
         case MirrorPhase.ALONE | MirrorPhase.PREPARING:
             return _pair(order, primary, secondary, wishes)
         case MirrorPhase.CATCHING_UP:
-            if primary is not None and primary.link is Link.IN_SYNC:
+            if primary is not None and secondary is not None and _are_in_sync(primary, secondary):
                 return _advance(order, MirrorPhase.WHOLE)
             if _has_catching_up_failed(primary, secondary, wishes) or _needs_other_pair(order, wishes):
                 return _advance(order, MirrorPhase.CHOOSING)
@@ -151,6 +151,14 @@ def _choose(order: MirrorOrder, copies: dict[NodeId, CopyState], wishes: Wishes)
 def _alone_on(order: MirrorOrder, node_id: NodeId, *, compares_all: bool) -> MirrorOrder:
     other = order.secondary if node_id == order.primary else order.primary
     return _advance(order, MirrorPhase.ALONE, primary=node_id, secondary=other, was_whole=False, compares_all=compares_all)
+
+
+def _are_in_sync(primary: CopyState, secondary: CopyState) -> bool:
+    """Return True if both nodes have finished the same resynchronization, after which a lost link freezes the writes.
+
+    Each side finishes by itself. If the link breaks in between, the kernel begins another one, which the writes don't wait for.
+    """
+    return primary.link is secondary.link is Link.IN_SYNC and primary.last_resync == secondary.last_resync
 
 
 def _is_broken(copies: dict[NodeId, CopyState]) -> bool:

@@ -91,6 +91,8 @@ class CopyState(Record):
     is_mounted: bool = False
     has_users: bool = False
     """A process uses its files, and hasn't been sent SIGKILL."""
+    last_resync: str = ""
+    """While IN_SYNC: DRBD's ID of the last resynchronization that this node has finished."""
 
     @property
     def is_serving(self) -> bool:
@@ -98,7 +100,7 @@ class CopyState(Record):
 
     def is_prepared_for(self, order: MirrorOrder) -> bool:
         """Return True if a secondary can be connected. One that was detached may have changed without DRBD's knowledge."""
-        if not self.is_attached or self.size_bytes != order.size_bytes:
+        if not self.is_attached or self.link is not Link.DOWN or self.size_bytes != order.size_bytes:
             return False
         return self.is_blank or not (order.compares_all or self.is_ahead)
 
