@@ -39,8 +39,8 @@ def deploy_environment(
 
 def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
     """Return a stack converted to a temporary preview: with dynamically assigned ports instead of fixed ones, without
-    schedules, backups and fixed MAC addresses, and with volume names that end with `preview_id`. Admission refuses whatever
-    else it would share.
+    schedules, backups, mirrors and fixed MAC addresses, and with volume names that end with `preview_id`. Admission refuses
+    whatever else it would share.
     """
 
     def mount_of(mount: Mount) -> Mount:
@@ -54,7 +54,7 @@ def as_preview(stack: StackSpec, preview_id: str) -> StackSpec:
         ports = tuple(dict.fromkeys(replace(port, published=0) for port in task.ports))
         when_lost = WhenLost.EMPTY if settings.when_lost is WhenLost.RESTORE else settings.when_lost
         run = None if settings.run is None else replace(settings.run, schedule="")
-        settings = replace(settings, backup=None, restores_missing=False, when_lost=when_lost, run=run)
+        settings = replace(settings, backup=None, restores_missing=False, when_lost=when_lost, run=run, mirror_bytes=0)
         keys = tuple(key for key in service.compose_keys if key.name != "mac_address")
         return replace(service, task=replace(task, container=container, ports=ports), settings=settings, compose_keys=keys)
 

@@ -8,6 +8,7 @@ from typing import Any
 from stackd.spec.document import ServiceDocument
 from stackd.spec.extension import kinds, structured
 from stackd.spec.extension.key import ExtensionKey, Scope, Stored, ToAgent
+from stackd.spec.extension.mirror import MIRROR_SIZE
 from stackd.spec.stack import EXECUTORS, ServiceSettings, TaskSpec, UpdateOrder, WhenLost
 from stackd.spec.stack.run import deployed_job_timeout, runs_on_each_deploy
 from stackd.spec.stack.service import ORDER_KEYS, HostFolders, LogsAndCaches, Membership, OnFailure, UnlessData
@@ -119,6 +120,15 @@ EXTENSION_KEYS = (
         Stored("when_lost", shown_as="when_lost"),
         scope=Scope.BOTH,
         default="wait",
+    ),
+    ExtensionKey(
+        "volumes.mirror",
+        MIRROR_SIZE,
+        "Keeps the service's named volumes on two nodes, so that it survives the loss of one without losing a confirmed write."
+        " The value is the room that both nodes reserve for these volumes together, such as `20GiB`. It can be from `128MiB`"
+        " to `4TiB`, and can only grow.",
+        Stored("mirror_bytes"),
+        default_text="no mirror",
     ),
     ExtensionKey(
         "volumes.when_missing",

@@ -48,6 +48,7 @@ SAMPLES: dict[str, Any] = {
     "volumes.host_folders": "synced",
     "volumes.logs_and_caches": "data",
     "volumes.hides_image": ["/config"],
+    "volumes.mirror": "20G",
     "volumes.per_node": ["/data"],
     "volumes.prefer_git": ["/data"],
     "volumes.shared": ["/data"],

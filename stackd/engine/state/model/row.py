@@ -11,6 +11,7 @@ from stackd.engine.state.model.files import Blob, Config, Secret
 from stackd.engine.state.model.hostnames import ReplicaHostname
 from stackd.engine.state.model.ingress import Certificate, CertificateOrder
 from stackd.engine.state.model.manifest import Manifest
+from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.model.networks import AttachedContainer, Network
 from stackd.engine.state.model.outcomes import ServiceOutcome
 from stackd.engine.state.model.promotion_candidates import Candidate
@@ -57,5 +58,6 @@ Row = (
     | DataWriters
     | ReplicaContainers
     | ReplicaHostname
+    | Mirror
 )
 """Union of all stored record types."""
