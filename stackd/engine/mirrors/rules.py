@@ -9,7 +9,7 @@ The guarantees rest on three rules, whatever the `Wishes` are and however late a
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from typing import Any, assert_never
 
@@ -101,16 +101,22 @@ def proven_nodes(order: MirrorOrder, copies: dict[NodeId, CopyState]) -> list[No
     return [order.primary] if primary is not None and primary.disk in _USABLE else []
 
 
-def recovered_order(order: MirrorOrder | None, reports: Iterable[MirrorReport]) -> MirrorOrder | None:
+def recovered_order(
+    order: MirrorOrder | None, reports: Iterable[MirrorReport], answered: Container[NodeId]
+) -> MirrorOrder | None:
     """Return the order with which a mirror goes on after a restore of the cluster, or None if a node has yet to report.
 
-    `order` is the restored one, if any, and the reports are from after the restore. A later order could only have had an effect
-    through one of the two nodes, which would have stored it.
+    `order` is the restored one, if any. The nodes `answered` have listed their copies since the restore, in `reports`. A later
+    order could only have had an effect through one of the two nodes, which would have stored it.
     """
     stored = {report.node_id: report.order for report in reports}
     latest = max(filter(None, (order, *stored.values())), key=lambda one: one.epoch, default=None)
-    if latest is None or not all(node_id in stored for node_id in (latest.primary, latest.secondary) if node_id):
+    if latest is None:
         return None
+    for node_id in filter(None, (latest.primary, latest.secondary)):
+        is_new = latest.phase is MirrorPhase.CREATING or (latest.phase is MirrorPhase.ALONE and node_id == latest.secondary)
+        if node_id not in stored and not (is_new and node_id in answered):
+            return None
     return replace(latest, epoch=latest.epoch + EPOCH_GAP)
 
 
