@@ -1,0 +1,1 @@
+"""A model of DRBD (`kernel`), and the exhaustive search of the mirrors' rules on it (`world`, `search`)."""
