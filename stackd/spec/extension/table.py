@@ -412,6 +412,12 @@ EXTENSION_KEYS = (
         scope=Scope.STACK,
     ),
     ExtensionKey(
+        "unmirrored",
+        kinds.NAMES,
+        "The services whose [mirror may end](../specification/mirrors.md#ending-a-mirror), now that they lack `volumes.mirror`.",
+        scope=Scope.STACK,
+    ),
+    ExtensionKey(
         "inherits",
         kinds.NAMES,
         "The encrypted variables that an environment may [share with production](../guides/environments.md#overlays).",
