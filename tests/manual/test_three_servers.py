@@ -1,5 +1,7 @@
 """Follows docs/operations/high-availability.md, and then lets each server fail.
 
+These hosts share a kernel, so the database has no mirror, and returns from its backup.
+
 A visitor on another host judges the result. The times are printed, and compared with their limits only at the end, so that a
 busy machine hides no later step. The limits hold on an idle one.
 """
@@ -16,6 +18,7 @@ from tests.manual.three_servers.servers import FLOATING_ADDRESS, LOST_AFTER_SECO
 from tests.manual.three_servers.shop import BUCKET_PROGRAM, REQUEST_SECONDS, unlaunched_shop
 
 PAGE = Page("operations/high-availability.md")
+RESTORE = "Let the database return from its backup"
 PAGES_SECONDS = 15
 PUSH_SECONDS = 120
 WITHOUT_DATABASE = ("/", "/uploads")
@@ -24,11 +27,10 @@ WITHOUT_DATABASE = ("/", "/uploads")
 @PAGE.followed(
     "Add two servers",
     "Move the uploads to object storage",
-    "Let the database return by itself",
+    "Back up the database",
     "Give visitors one address",
-    "See what is left",
     "Patch the servers",
-    "When a server dies",
+    RESTORE,
 )
 @pytest.mark.needs("docker", "busybox", "git", "gitea", "sshd", "haproxy", "keepalived", "restic", "s3")
 @pytest.mark.needs("applications", "postgres")
@@ -74,10 +76,12 @@ def move_uploads(shop):
 
 
 def back_up_database(shop):
-    heading = "Let the database return by itself"
+    heading = "Back up the database"
     shop.follow(PAGE[heading])
     shop.add_keys(PAGE[heading, 1])
     shop.follow(PAGE[heading, 2])
+    shop.add_keys(PAGE[RESTORE])
+    shop.follow(PAGE[RESTORE, 1])
     shop.laptop.run(f"stackd cluster update --lost-after {LOST_AFTER_SECONDS}s")
 
 
@@ -85,7 +89,6 @@ def share_one_address(shop):
     shop.follow(PAGE["Give visitors one address"])
     shop.visitor.address = FLOATING_ADDRESS
     shop.visitor.timeout_seconds = REQUEST_SECONDS
-    shop.follow(PAGE["See what is left"])
 
 
 def lose_server(shop, node, failure):
@@ -104,7 +107,7 @@ def lose_database_server(shop, node):
         shop.record("the database is back", time.monotonic() - failed_at, LOST_AFTER_SECONDS + 120)
     assert shop.visitor.find_losses("/rows") <= {"after the last backup"}  # the hourly one may have saved even these
     assert shop.servers.replicas("shop_db") in ([0, 1, 0], [0, 0, 1])
-    shop.follow(PAGE["When a server dies"])
+    shop.follow(PAGE[RESTORE, 2])
 
 
 def cut_off_database_server(shop):
