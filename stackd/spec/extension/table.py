@@ -414,7 +414,7 @@ EXTENSION_KEYS = (
     ExtensionKey(
         "unmirrored",
         kinds.NAMES,
-        "The services whose [mirror may end](../specification/mirrors.md#ending-a-mirror), now that they lack `volumes.mirror`.",
+        "The services whose [mirror may end](../specification/mirrors.md#ending-a-mirror) once they lack `volumes.mirror`.",
         scope=Scope.STACK,
     ),
     ExtensionKey(
