@@ -18,6 +18,8 @@ from stackd.agent.layers.records import LayerRecords
 from stackd.agent.layers.watcher import LayerWatcher
 from stackd.agent.logs.archive import LogArchive
 from stackd.agent.logs.search import NodeLogs
+from stackd.agent.mirrors.files import MirrorFiles
+from stackd.agent.mirrors.table import MirrorTable
 from stackd.agent.networking import NodeNetworking
 from stackd.agent.node_describer import NodeDescriber
 from stackd.agent.offline.mode import OfflineMode
@@ -99,6 +101,7 @@ class Agent:
         self._connection = LeaderConnection(node_id, connect, entropy, membership.on_goodbye)
         self._shutdown = HostShutdown(self._heartbeats.send_now, self._connection.is_connected)
         self._tasks: TaskSet | None = None
+        self._mirror_files: MirrorFiles | None = None
         self._restored = asyncio.Event()
         """Set once the tasks of the previous agent process have been loaded."""
         self._offline: OfflineMode | None = None
@@ -247,7 +250,9 @@ class Agent:
             layers=self._start_layer_watcher(group),
             copier=None if self._host.data_dir is None else VolumeCopier(self._host.data_dir / "agent" / "copies"),
             mounts=KnownMounts(self._host.data_dir / "agent" / "mounts") if self._host.data_dir else None,
+            mirrors=MirrorTable(self._node_id, self._host.data_dir and self._host.data_dir / "agent" / "mirrored-volumes"),
         )
+        self._mirror_files = MirrorFiles(tasks.volumes, tasks, group)
         lease = LeaseKeeper(self._node_id, self._state, self._clock, tasks)
         group.create_task(lease.run(), name="lease")
         await tasks.restore()
@@ -269,7 +274,7 @@ class Agent:
     def _start_request_targets(self, tasks: TaskSet, group: asyncio.TaskGroup) -> RequestTargets:
         paused_tasks = PausedTasks(self._state, tasks.runner)
         backups = VolumeBackupRunner(
-            self._executor.volumes, tasks, paused_tasks, lambda: self._describer.description.hostname, self._host.data_dir
+            tasks.volumes, tasks, paused_tasks, lambda: self._describer.description.hostname, self._host.data_dir
         )
         group.create_task(paused_tasks.run(), name="paused tasks")
         builds = BuildRequests(self._executor, self._host.builds, group) if self._host.builds is not None else None

@@ -13,6 +13,7 @@ _PIDFD_SEND_SIGNAL, _PIDFD_OPEN, _PIDFD_GETFD = 424, 434, 438
 """Numbers of system calls that glibc wraps only from 2.36. They are the same on every architecture."""
 
 _MFD_CLOEXEC = 1
+_AT_FDCWD, _AT_STATX_DONT_SYNC = -100, 0x4000
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -38,6 +39,22 @@ def pidfd_getfd(pidfd: int, descriptor: int) -> int:
 def pidfd_send_signal(pidfd: int, number: int) -> None:
     """Send a signal to the process that `pidfd` refers to."""
     syscall(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+
+
+def sync_filesystem(path: str) -> None:
+    """Write out the whole filesystem that has a directory."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        _checked(_libc.syncfs(descriptor))
+    finally:
+        os.close(descriptor)
+
+
+def cached_device(path: str) -> int:
+    """Return the device of a file. Unlike `os.stat`, this doesn't ask a file server, which may hang."""
+    fields = (ctypes.c_uint32 * 64)()  # struct statx
+    _checked(_libc.statx(_AT_FDCWD, os.fsencode(path), _AT_STATX_DONT_SYNC, 0, fields))
+    return os.makedev(fields[34], fields[35])
 
 
 def syscall(*arguments: int) -> int:

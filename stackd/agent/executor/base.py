@@ -226,6 +226,10 @@ class Controller(Protocol):
         """
         ...
 
+    async def release_mounts(self) -> None:
+        """Make a task whose program hasn't started let go of its volumes. It needs `prepare` again. Raises TaskFault."""
+        ...
+
     async def start(
         self,
         on_oom_kills: Callable[[int], None] | None = None,
@@ -416,10 +420,12 @@ class VolumeBackend(Protocol):
         """Return the directory at which a volume with a driver or options is mounted now, or None. Raises TaskFault."""
         ...
 
-    async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+    async def find_volumes(
+        self, names: Collection[str], *, with_marked: bool = False, without: Collection[str] = ()
+    ) -> list[FoundCopy]:
         """Describe the volumes `names`, also the absent ones, sorted by name. `with_marked` adds all others that have a mark.
 
-        Raises TaskFault or OSError if it can't tell.
+        It doesn't touch those in `without`. Raises TaskFault or OSError if it can't tell.
         """
         ...
 

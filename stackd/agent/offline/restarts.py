@@ -49,6 +49,7 @@ class OfflineRestarts:
             "it is a canary": assignment.is_canary,
             "another node may have taken over its storage": assignment.has_movable_data,
             "its copy of a volume is in doubt": self._tasks.inventory.is_disputed(volume_names(assignment, runner.spec)),
+            f"it waits for {self._tasks.awaited_mirror(runner)}": self._tasks.awaited_mirror(runner),
             "its restart policy allows no restart": not allows_restart(runner.spec.restart, runner.status, self._used(runner)),
             "it needs secrets, which are never stored on this node's disk": runner.spec.container.secrets and runner.missing(),
             f"it needs {runner.missing()}": runner.missing(),

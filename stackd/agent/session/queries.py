@@ -173,7 +173,7 @@ class QueryHandlers:
 
     @HAS_FILES.handler
     async def has_files(self, request: FilesRequest) -> FilesReport:
-        return await find_files(self._executor.volumes, request)
+        return await find_files(self._tasks.volumes, request)
 
     @CHANGED_FILES.handler
     async def changed_files(self, request: ChangedFilesRequest) -> ChangedFilesReport:

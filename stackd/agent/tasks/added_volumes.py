@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
-from stackd.agent.executor.base import Controller, Executor, TaskContext
+from stackd.agent.executor.base import Controller, Executor, TaskContext, VolumeBackend
 from stackd.agent.executor.templates import expand_mount
 from stackd.agent.layers.records import LayerRecord
 from stackd.agent.layers.watcher import LayerWatcher
@@ -41,11 +41,18 @@ class AddedVolumes:
     """The copies into one task's mounts."""
 
     def __init__(
-        self, task: TaskProgress, controller: Controller, executor: Executor, layers: LayerWatcher, copier: VolumeCopier
+        self,
+        task: TaskProgress,
+        controller: Controller,
+        executor: Executor,
+        volumes: VolumeBackend,
+        layers: LayerWatcher,
+        copier: VolumeCopier,
     ) -> None:
         self._task = task
         self._controller = controller
         self._executor = executor
+        self._volumes = volumes
         self._layers = layers
         self._copier = copier
         self._prepared_at = Instant(0)
@@ -214,7 +221,7 @@ class AddedVolumes:
             yield Path(mount.source), Path(mount.source)
             return
         try:
-            folder = await self._executor.volumes.volume_folder(mount.source)
+            folder = await self._volumes.volume_folder(mount.source)
         except TaskFault as fault:
             if fault.code != "agent.docker.volume_elsewhere":
                 raise
@@ -233,7 +240,7 @@ class AddedVolumes:
 
     async def _await_mount(self, volume: str) -> Path:
         for _ in range(int(MOUNT_SECONDS / MOUNT_POLL_SECONDS)):
-            if (folder := await self._executor.volumes.mounted_folder(volume)) is not None:
+            if (folder := await self._volumes.mounted_folder(volume)) is not None:
                 return folder
             await asyncio.sleep(MOUNT_POLL_SECONDS)
         raise OSError(f"Docker hasn't mounted volume {volume} where stackd can reach it")

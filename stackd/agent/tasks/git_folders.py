@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from stackd.agent.executor.base import Executor, before_program
+from stackd.agent.executor.base import ImageBackend, VolumeBackend, before_program
 from stackd.agent.executor.monitor.disk import is_disk_full
 from stackd.agent.executor.pull_policy import pin_image_digest
 from stackd.agent.git_folders.merge import (
@@ -56,11 +56,17 @@ class GitFolders:
     """The directories from git of one node. `runners` is its live table of tasks."""
 
     def __init__(
-        self, runners: Mapping[TaskId, TaskRunner], files: MountedFiles, executor: Executor, group: asyncio.TaskGroup
+        self,
+        runners: Mapping[TaskId, TaskRunner],
+        files: MountedFiles,
+        images: ImageBackend,
+        volumes: VolumeBackend,
+        group: asyncio.TaskGroup,
     ) -> None:
         self._runners = runners
         self._files = files
-        self._executor = executor
+        self._images = images
+        self._volumes = volumes
         self._group = group
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._reporters: dict[TaskId, TaskProgress] = {}
@@ -108,8 +114,8 @@ class GitFolders:
     async def find_conflicts(self, request: FileConflictsRequest) -> FileConflictsReport:
         """Report the files that both a commit and the program have changed. None of the volume's files is changed."""
         try:
-            folder = await self._executor.volumes.volume_folder(request.deployed.source)
-            if folder is None or not any(folder.iterdir()):
+            folder = await self._volumes.volume_folder(request.deployed.source)
+            if folder is None or not await asyncio.to_thread(any, folder.glob("*")):
                 return FileConflictsReport()
             deployed = await self._files_of(request.deployed)
             wanted = await self._files_of(request.wanted)
@@ -127,7 +133,7 @@ class GitFolders:
         written = {mount.subpath for mount in container.mounts if mount.source == volume and not mount.read_only}
         if record.owned is None or not (unowned := sorted(written - set(record.owned))):
             return
-        owner = await find_owner(self._executor.images, container, task.assignment.node_id)
+        owner = await find_owner(self._images, container, task.assignment.node_id)
         if owner is None or not owner.uid:
             return
         for subpath in unowned:
@@ -163,7 +169,7 @@ class GitFolders:
     async def _opened(self, mount: Mount) -> AsyncIterator[Path]:
         async with self._locks[mount.source]:
             try:
-                folder = await self._executor.volumes.volume_folder(mount.source, make=True)
+                folder = await self._volumes.volume_folder(mount.source, make=True)
                 assert folder is not None
                 yield folder
             except OSError as error:
@@ -206,7 +212,7 @@ class GitFolders:
         return paths
 
     async def _image_volumes(self, task: TaskRunner | TaskProgress) -> tuple[str, ...]:
-        settings = await self._executor.images.find_settings(pin_image_digest(task.spec).container, task.assignment.node_id)
+        settings = await self._images.find_settings(pin_image_digest(task.spec).container, task.assignment.node_id)
         return () if settings is None else settings.volumes
 
     async def _make_mount_points(self, task: TaskProgress) -> None:

@@ -20,6 +20,7 @@ class Operation(enum.Enum):
     ACCEPT = enum.auto()
     PREPARE = enum.auto()
     PREPARE_AGAIN = enum.auto()
+    RELEASE_MOUNTS = enum.auto()
     HOLD_READY = enum.auto()
     EXPECT_START = enum.auto()
     START = enum.auto()
@@ -44,6 +45,7 @@ class Wait(enum.Enum):
     NETWORK_USERS = "waiting for other tasks in this task's network namespace to stop"
     DEPENDENTS = "waiting for the tasks that depend on this one to stop"
     VOLUME = "waiting for a volume backup or restore to finish"
+    MIRROR = "waiting for {mirror}"
 
 
 class Presence(enum.Enum):
@@ -94,6 +96,8 @@ class Surroundings(NamedTuple):
     """Returns True while a task on this node that `stops_before` this one is stopping."""
     awaits_container: Callable[[], bool] = bool
     """Returns True while the container that the task will take over, or whose network it will share, isn't available."""
+    awaited_mirror: Callable[[], str] = str
+    """Returns what must happen to the mirror of one of the task's volumes before it may start, or ""."""
 
 
 def next_action(
@@ -104,8 +108,9 @@ def next_action(
     node: Surroundings,
     *,
     starts_soon: bool = False,
+    has_mounts: bool = False,
 ) -> Operation | Wait:
-    """Return the operation that a task needs now, or the reason why it waits."""
+    """Return the operation that a task needs now, or the reason why it waits. `has_mounts` means that it is prepared."""
     if presence is Presence.UNKNOWN:
         return Operation.ADOPT
     is_wanted = desired <= TaskState.COMPLETE
@@ -126,6 +131,8 @@ def next_action(
     match next_step(state, desired):
         case Step.ACCEPT:
             return Operation.ACCEPT
+        case Step.PREPARE | Step.HOLD_READY | Step.START if node.awaited_mirror():
+            return Operation.RELEASE_MOUNTS if has_mounts and state < TaskState.STARTING else Wait.MIRROR
         case Step.PREPARE if node.is_volume_locked():
             return Wait.VOLUME
         case Step.PREPARE:

@@ -47,6 +47,7 @@ _ALWAYS_RETRIED = frozenset(
         Operation.STOP_FOR_HOST,
         Operation.STOP_WITHOUT_NETWORK,
         Operation.KEEP_STOPPED,
+        Operation.RELEASE_MOUNTS,
         Operation.REMOVE,
     }
 )
@@ -75,6 +76,7 @@ class TaskRunner:
         self._removed = asyncio.Event()
         self._running: Operation | Wait | None = None
         self._scope: asyncio.Timeout | None = None
+        self._awaited_mirror = ""
 
     @property
     def assignment(self) -> Assignment:
@@ -106,6 +108,11 @@ class TaskRunner:
         return has_process(self.status.state)
 
     @property
+    def has_mounts(self) -> bool:
+        """Return True if the task has its volumes mounted, or may be mounting them."""
+        return self.is_started or (self._operations.has_mounts and not is_terminal(self.status.state))
+
+    @property
     def is_stopping(self) -> bool:
         """Return True if the task's program still runs, and is meant to end."""
         return self.is_started and (self._orders.is_host_stopping or self.assignment.desired > TaskState.COMPLETE)
@@ -129,6 +136,8 @@ class TaskRunner:
         """Return a description of what the task needs from a manager to continue, or "" if it isn't blocked."""
         if self._running is Wait.LEASE:
             return "a lease"
+        if self._running is Wait.MIRROR:
+            return self._awaited_mirror
         return self.missing() if self._running is Wait.INPUTS else ""
 
     def extended_grace_ns(self) -> int:
@@ -190,6 +199,10 @@ class TaskRunner:
             self._orders.is_fenced_off = self._orders.is_fenced_off or self.status.state >= TaskState.STARTING
             self.reconsider()
 
+    def explain_kill(self, reason: str) -> None:
+        """Note why the node is killing the task's processes, so that its end doesn't count as its own failure."""
+        self._operations.kill_reason = reason
+
     def unfence(self) -> None:
         """Allow a task with `x-stackd.fence` to start again, now that a manager acknowledges the node's heartbeats.
 
@@ -209,7 +222,10 @@ class TaskRunner:
 
     def reconsider(self) -> None:
         """Cancel the task's current action (such as prepare or start) if its desired state now calls for another."""
-        if self._running is not None and self._scope is not None and self._running != self._next_action():
+        if self._running is None or self._scope is None:
+            return
+        has_other_reason = self._running is Wait.MIRROR and self._node.awaited_mirror() != self._awaited_mirror
+        if has_other_reason or self._running != self._next_action():
             self._running = None
             self._scope.reschedule(asyncio.get_running_loop().time())
 
@@ -224,8 +240,15 @@ class TaskRunner:
 
     def _next_action(self) -> Operation | Wait:
         task = self.assignment
-        presence = self._operations.presence
-        return next_action(self.status.state, task.desired, presence, self._orders, self._node, starts_soon=task.starts_soon)
+        return next_action(
+            self.status.state,
+            task.desired,
+            self._operations.presence,
+            self._orders,
+            self._node,
+            starts_soon=task.starts_soon,
+            has_mounts=self._operations.has_mounts,
+        )
 
     async def _perform(self, action: Operation | Wait) -> None:
         """Run one action of the task, retrying transient errors until it finishes or the desired state calls for another."""
@@ -262,8 +285,9 @@ class TaskRunner:
     async def _attempt(self, action: Operation | Wait) -> None:
         match action:
             case Wait():
+                self._awaited_mirror = self._node.awaited_mirror()
                 if action is not Wait.IDLE:
-                    self._task.set_message(action.value.format(missing=self.missing()))
+                    self._task.set_message(action.value.format(missing=self.missing(), mirror=self._awaited_mirror))
                 await _until_cancelled()
             case Operation.ADOPT:
                 await self._operations.adopt(self.adopted)
@@ -273,6 +297,8 @@ class TaskRunner:
                 await self._operations.prepare()
             case Operation.PREPARE_AGAIN:
                 await self._operations.prepare_again()
+            case Operation.RELEASE_MOUNTS:
+                await self._operations.release_mounts()
             case Operation.HOLD_READY:
                 await self.controller.prestart()
                 await _until_cancelled()

@@ -14,9 +14,8 @@ from collections.abc import Callable, Collection, Iterable
 
 from msgspec.structs import replace
 
-from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.executor.host_folders import FolderKind
-from stackd.agent.executor.volume_marks import write_writers
+from stackd.agent.mirrors.volumes import NodeVolumes
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.base.errors import StackdError, TaskFault
 from stackd.engine.state.values.data_identity import DiskState, ExpectedCopy, FoundCopy, find_mismatch, later_writers
@@ -39,7 +38,7 @@ UNMARKED_MAX = 500
 class VolumeInventory:
     """The volumes of one node. What the cluster expects is kept in `store`, so that it is also checked without a manager."""
 
-    def __init__(self, volumes: VolumeBackend, store: TaskStateStore, is_in_use: Callable[[str], bool]) -> None:
+    def __init__(self, volumes: NodeVolumes, store: TaskStateStore, is_in_use: Callable[[str], bool]) -> None:
         self.unmarked: tuple[str, ...] | None = ()
         """The names of the volumes without a mark, among which are the external ones. None if they can't be listed."""
         self._marked: set[str] = set()
@@ -64,6 +63,9 @@ class VolumeInventory:
             self._store.save_volumes(copies)
         except OSError as error:  # the manager sends them again in every session
             log.warning("failed to save the list of expected volumes: error=%s", error)
+
+    def scan_soon(self) -> None:
+        self._due.set()
 
     def is_disputed(self, names: Iterable[str]) -> bool:
         """Return True if a user still has to decide whether any of these copies holds the data to keep."""
@@ -165,8 +167,9 @@ class VolumeInventory:
         if found.state is DiskState.ABSENT or find_mismatch(expected, found):
             return found  # they have written to other data
         try:
-            if found.mark is not None and (folder := await self._volumes.volume_folder(found.name)) is not None:
-                await asyncio.to_thread(write_writers, folder, writers)
+            if found.mark is not None:
+                async with asyncio.timeout(SCAN_TIMEOUT_SECONDS):
+                    await self._volumes.record_writers(found.name, writers)
         except (StackdError, OSError) as error:
             log.warning("failed to write the last writers of a volume: volume=%s error=%s", found.name, error)
         return replace(found, writers=writers)

@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
-from stackd.agent.executor.base import VolumeBackend
 from stackd.agent.executor.exec import STDERR, STDOUT, ExecCommand
 from stackd.agent.executor.monitor.kernel import rename_exchange
+from stackd.agent.mirrors.volumes import NodeVolumes
 from stackd.agent.tasks.runner import TaskRunner
 from stackd.agent.tasks.task_set import TaskSet
 from stackd.agent.volumes.command_output import OutputTail, output_mask
@@ -80,7 +80,7 @@ class VolumeBackupRunner:
 
     def __init__(
         self,
-        volumes: VolumeBackend,
+        volumes: NodeVolumes,
         tasks: TaskSet,
         paused_tasks: PausedTasks,
         hostname: Callable[[], str],
@@ -113,7 +113,7 @@ class VolumeBackupRunner:
         """Back up volumes and host folders in one pause, or after one pre-backup command. Raises StackdError."""
         names = [order.volume for order in orders]
         on_progress = _progress_callback(report, "reading the volume")
-        async with AsyncExitStack() as opened:
+        async with self._volumes.transferring(names), AsyncExitStack() as opened:
             folders = {order.volume: await opened.enter_async_context(self._opened(order)) for order in orders}
 
             async def read(order: BackUp, parent: str, *tags: str, is_held: bool = False) -> SnapshotResult:
@@ -246,6 +246,12 @@ class VolumeBackupRunner:
 
     async def restore(self, restic: Restic, order: Restore, report: ReportProgress) -> Restored:
         """Restore a snapshot into a new volume, and exchange that with `order.over`, if any."""
+        async with self._volumes.transferring([order.over or order.into]):
+            return await self._restore(restic, order, report)
+
+    async def _restore(self, restic: Restic, order: Restore, report: ReportProgress) -> Restored:
+        if self._volumes.is_mirrored(order.over):
+            await self._volumes.volume_folder(order.over)  # fails before the download if the mirror doesn't serve here
         with self._exclusive(order.into), self._exclusive(order.over) if order.over else nullcontext():
             if (download := self._downloads.get(order.into)) is not None and download.token == order.token:
                 return Restored(download.size_bytes, await self._use_download(download, order, report))
@@ -319,7 +325,8 @@ class VolumeBackupRunner:
         folder = await self._volumes.volume_folder(volume)
         if folder is None:
             return
-        if not folder.with_name(_STAGING).exists() or any(folder.iterdir()) or self._locks.users_of(volume):
+        is_remainder = not self._volumes.is_mirrored(volume) and folder.with_name(_STAGING).exists()
+        if not is_remainder or any(folder.iterdir()) or self._locks.users_of(volume):
             hint = (
                 "choose another name; or, to delete that volume's data, stop the services that use it, "
                 f"run `stackd volume abandon {volume}` and `stackd volume rm {volume}`, and restore again"
@@ -332,6 +339,12 @@ class VolumeBackupRunner:
 
         Calls `keep` as soon as `fresh` holds the volume's previous data, so that no later failure deletes it.
         """
+        if self._volumes.is_mirrored(volume):
+            report("copying the restored data into the mirror")
+            async with self._volumes.staged(volume, fresh) as staged, self._unused(volume, report):
+                report("copying the previous data out of the mirror")
+                await self._volumes.exchange(volume, staged, fresh, keep)
+            return
         async with self._unused(volume, report):
             present = await self._volumes.volume_folder(volume, make=True)
             assert present is not None

@@ -11,12 +11,14 @@ from types import SimpleNamespace
 from typing import Any
 
 from stackd.agent.executor.host_folders import find_folder
+from stackd.agent.mirrors.table import MirrorTable
+from stackd.agent.mirrors.volumes import NodeVolumes
 from stackd.agent.tasks.volume_inventory import VolumeInventory
 from stackd.agent.volumes.backups import VolumeBackupRunner
 from stackd.agent.volumes.paused_tasks import PausedTasks
 from stackd.backup.repository import Repository
 from stackd.backup.restic import Restic
-from stackd.base.ids import TaskId
+from stackd.base.ids import NodeId, TaskId
 from stackd.engine.state.task_state import TaskState
 from tests.support.simulator.host import MemoryTaskStates
 
@@ -38,9 +40,10 @@ class FakeNode:
         )
         self._workers = [worker]
         self.volume_locks = self
-        self.inventory = VolumeInventory(self, MemoryTaskStates(), bool)
+        volumes = NodeVolumes(self, MirrorTable(NodeId("east")))  # type: ignore[arg-type]
+        self.inventory = VolumeInventory(volumes, MemoryTaskStates(), bool)
         self.keeper = VolumeBackupRunner(
-            self, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east", place / "own"
+            volumes, self, PausedTasks(MemoryTaskStates(), lambda _: worker), lambda: "east", place / "own"
         )  # type: ignore[arg-type]
 
     # Executor interface.
@@ -54,7 +57,7 @@ class FakeNode:
     async def remove_volume(self, name: str) -> None:
         shutil.rmtree(self.place / "volumes" / name)
 
-    async def find_volumes(self, names: object, *, with_marked: bool = False) -> list[Any]:
+    async def find_volumes(self, names: object, *, with_marked: bool = False, without: object = ()) -> list[Any]:
         return []
 
     find_folder = staticmethod(find_folder)

@@ -130,6 +130,9 @@ class FakeController:
     async def prestart(self, *, starts_soon: bool = False) -> None:
         """Do nothing. A real runtime does part of a container's start in advance here, but simulated hosts don't."""
 
+    async def release_mounts(self) -> None:
+        """Do nothing, because a simulated container mounts its volumes only when it starts."""
+
     async def set_forwarding(self, is_open: bool) -> None:
         """Do nothing, because simulated hosts have no ports."""
 
@@ -404,9 +407,11 @@ class FakeVolumes:
     async def remove_volume(self, name: str) -> None:
         self.volumes.pop(name, None)
 
-    async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+    async def find_volumes(
+        self, names: Collection[str], *, with_marked: bool = False, without: Collection[str] = ()
+    ) -> list[FoundCopy]:
         marked = [name for name, one in self.volumes.items() if with_marked and one.mark is not None]
-        return [self._inspect(name) for name in sorted({*names, *marked})]
+        return [self._inspect(name) for name in sorted({*names, *marked}) if name not in without]
 
     async def list_volumes(self) -> list[str]:
         return [name for name in self.volumes if not name.startswith("/")]

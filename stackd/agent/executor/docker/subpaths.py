@@ -48,10 +48,12 @@ async def _bound(mount: Mount, engine: DockerEngine) -> Mount:
     folder = await DockerVolumes(engine).volume_folder(mount.source, make=True)
     assert folder is not None
     mark = folder.with_name(_MARK)
-    if engine.api >= SUBPATH_API and not mark.exists():
+    is_mirrored = not os.access(folder.parent, os.W_OK)  # it takes no mark here, and another node's engine may be older
+    if engine.api >= SUBPATH_API and not is_mirrored and not mark.exists():
         return mount
     try:
-        mark.touch()
+        if not is_mirrored:
+            mark.touch()
         source = await asyncio.to_thread(bind_subpath, folder, mount.subpath, _DIRECTORY)
     except OSError as error:
         raise TaskFault("agent.files", f"cannot mount {mount.seeded_from}/{mount.subpath} for Docker: {error}") from error

@@ -63,13 +63,15 @@ class DockerVolumes:
         is_mounted = folder in filesystem_types() if volume["Driver"] == "local" else os.path.isdir(folder)
         return Path(folder) if is_mounted else None
 
-    async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+    async def find_volumes(
+        self, names: Collection[str], *, with_marked: bool = False, without: Collection[str] = ()
+    ) -> list[FoundCopy]:
         with translate_errors("agent.docker.volume"):
             volumes = await asyncio.wrap_future(self._engine.local_volumes()) if with_marked else []
             listed = {one["Name"] for one in volumes}
             for name in [name for name in names if name not in listed]:
                 volumes += filter(None, [await asyncio.wrap_future(self._engine.volume(name, make=False))])
-        return await asyncio.to_thread(_inspect_all, names, {one["Name"]: one for one in volumes})
+        return await asyncio.to_thread(_inspect_all, names, {one["Name"]: one for one in volumes if one["Name"] not in without})
 
     async def list_volumes(self) -> list[str] | None:
         with translate_errors("agent.docker.volume"):

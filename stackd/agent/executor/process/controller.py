@@ -201,6 +201,9 @@ class ProcessController:
         were set up when it was created.
         """
 
+    async def release_mounts(self) -> None:
+        await self._undo_preparation()
+
     async def start(
         self,
         on_oom_kills: Callable[[int], None] | None = None,

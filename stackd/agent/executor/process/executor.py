@@ -128,10 +128,12 @@ class ProcessVolumes:
     async def volume_folder(self, name: str, *, make: bool = False) -> Path | None:
         return await asyncio.to_thread(self._host.volume_folder, name, make=make)
 
-    async def find_volumes(self, names: Collection[str], *, with_marked: bool = False) -> list[FoundCopy]:
+    async def find_volumes(
+        self, names: Collection[str], *, with_marked: bool = False, without: Collection[str] = ()
+    ) -> list[FoundCopy]:
         def inspect() -> list[FoundCopy]:
             folders = self._host.volumes.glob("[!.]*/_data") if with_marked else ()
-            marked = (folder.parent.name for folder in folders if has_mark(folder))
+            marked = (folder.parent.name for folder in folders if folder.parent.name not in without and has_mark(folder))
             return [inspect_folder(name, self._host.volumes / name / "_data") for name in sorted({*names, *marked})]
 
         return await asyncio.to_thread(inspect)

@@ -120,6 +120,8 @@ class MirrorReport(Record):
     """The size of the copy's file, which is ahead of the mirror's size while that is being raised."""
     used_bytes: int = 0
     synced_percent: int = 0
+    moved_out: tuple[str, ...] = ()
+    """The outgoing volumes that are durably plain volumes on this node."""
     number: int = 0
     assigned_volumes: tuple[str, ...] = ()
     """With `number`, a part of the assignment that came with `order`, from which the leader can re-create a lost record."""

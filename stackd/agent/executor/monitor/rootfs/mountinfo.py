@@ -14,11 +14,12 @@ class MountInfo:
     `master:3`.
     """
 
-    __slots__ = ("kind", "path", "peers", "read_only", "root")
+    __slots__ = ("device", "kind", "path", "peers", "read_only", "root")
 
     def __init__(self, line: bytes) -> None:
         before, _, after = line.partition(b" - ")
-        _, _, _, root, path, options, *peers = before.split(b" ")
+        _, _, device, root, path, options, *peers = before.split(b" ")
+        self.device = os.makedev(*map(int, device.split(b":")))
         self.root = unescape(root)
         self.path = unescape(path)
         self.read_only = b"ro" in options.split(b",")
