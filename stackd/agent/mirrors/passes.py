@@ -76,7 +76,7 @@ class MirrorPass:
                 continue
             if name in mirror.listed:
                 await self._memberships.set(name, Membership(mirror.name, Stage.INSIDE))
-                if mirror.mount_point is None:
+                if mirror.mount_point is None and self._volumes.directory:
                     await self._move_aside(name)
             elif name not in mirror.incoming or (stage is not Stage.ARRIVING and await self._is_plain(name)):
                 await self._let_go(name, stage)
@@ -86,21 +86,17 @@ class MirrorPass:
 
     async def _move_aside(self, name: str) -> None:
         """Retire the plain volume on a node that doesn't serve, so that it can't pass for the current data later."""
-        has_files = self._volumes.directory and await asyncio.to_thread(places.has_files, self._volumes.place_of(name))
-        if has_files and not self._must_wait([name]):
+        if await asyncio.to_thread(places.has_files, self._volumes.place_of(name)) and not self._must_wait([name]):
             await self._volumes.clear_place(name)
 
     async def _let_go(self, name: str, stage: Stage | None) -> None:
-        """Leave an unlisted volume to the executor. The mirror keeps its data, unless it has moved out."""
+        """Leave an unlisted volume to the executor. The mirror keeps its data."""
         mirror = self._mirror
         if stage is not Stage.ARRIVING and mirror.mount_point is not None:
             if name in mirror.bound and self._must_wait([name]):
                 return
             mirror.bound -= {name}
             await in_thread(partial(places.unbind, mirror.mount_point, name))
-        if stage is Stage.MOVED_OUT and mirror.is_chosen and await self._is_plain(name):
-            await in_helper(steps.discard, str(mirror.root), steps.VOLUMES, name)
-            mirror.inside = [other for other in mirror.inside if other != name]
         await self._volumes.forget(name)
 
     async def _bind_all(self, root: Path) -> str:

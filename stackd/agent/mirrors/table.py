@@ -162,13 +162,9 @@ class MirrorTable:
         volumes = {name for name in present if name in mirror.listed or self.has_arrived(mirror, name)} | mirror.accepted
         if mirror.assignment is None or mirror.assignment.order is None:
             volumes.update(mirror.inside)
-        moved_out = (name for name in mirror.outgoing if self._has_left(mirror, name))
+        moved_out = (name for name in mirror.outgoing if self.memberships.stage_of(name) is Stage.MOVED_OUT)
         error = mirror.error or ("" if mirror.failed_move is None else mirror.failed_move.error)
         return Contents(tuple(sorted(volumes)), tuple(sorted(moved_out)), error)
-
-    def _has_left(self, mirror: LocalMirror, volume: str) -> bool:
-        """Return True if an outgoing volume is a plain one. It may never have got into the mirror."""
-        return self.memberships.stage_of(volume) is (Stage.MOVED_OUT if volume in mirror.listed else None)
 
     def mirror_of(self, volume: str) -> LocalMirror | None:
         return next((mirror for mirror in self.mirrors.values() if volume in self.volumes_of(mirror)), None)

@@ -158,7 +158,8 @@ class NodeVolumes:
 
     async def forget(self, name: str) -> None:
         """Make a volume's name an ordinary one again, which is absent unless the executor has data for it."""
-        if self.directory and await asyncio.to_thread(places.is_blocked, place := self.place_of(name)):
+        place = self.place_of(name)
+        if await asyncio.to_thread(places.is_blocked, place):
             try:
                 await self.plain.remove_volume(name)
             except TaskFault:  # a stopped container still names it; without a mark, it passes for no recorded data

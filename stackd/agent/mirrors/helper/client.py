@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import cast
+from typing import Any, cast
 
 _SCRIPT = str(Path(__file__).with_name("__main__.py"))
 
@@ -20,6 +20,7 @@ async def in_helper[**P, T](step: Callable[P, T], *arguments: P.args, **keywords
 
     A cancellation kills the process without waiting for it, so its current system call may still take effect.
     """
+    request = marshal.dumps(cast("Any", (step.__name__, arguments, keywords)))
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-I", "-S", "-X", "utf8", _SCRIPT),
         stdin=asyncio.subprocess.PIPE,
@@ -29,7 +30,7 @@ async def in_helper[**P, T](step: Callable[P, T], *arguments: P.args, **keywords
         start_new_session=True,
     )
     try:
-        output, errors = await process.communicate(marshal.dumps((step.__name__, arguments, keywords)))
+        output, errors = await process.communicate(request)
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):
