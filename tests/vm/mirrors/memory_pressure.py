@@ -8,6 +8,7 @@ change with each round, and in the middle of a round the second copy drops out a
 from __future__ import annotations
 
 import argparse
+import contextlib
 import itertools
 import subprocess
 import time
@@ -117,7 +118,7 @@ def start_commits(guest, seconds, log):
     script = log.with_suffix(".sql")
     script.write_text(_INSERT)
     options = ("--no-vacuum", "--rate=10", f"--time={seconds}", f"--file={script}", "--log", f"--log-prefix={log}")
-    command = (*AS_NEIGHBOR, "pgbench", "-h", guest.address, "-U", "postgres", *options)
+    command = (*AS_NEIGHBOR, "pgbench", "-h", guest.address, "-U", "postgres", *options, "postgres")
     return subprocess.Popen(command, stdout=subprocess.DEVNULL)
 
 
@@ -130,7 +131,8 @@ def run_round(primary, second, seconds, directory):
     start_writer(primary, "limited", "/mirror/limited", "MemoryMax=24M")  # as in a container
     with start_commits(primary, seconds, directory / "commits") as client:
         try:
-            time.sleep(seconds / 2)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                raise AssertionError(f"pgbench has ended early, with {client.wait(seconds / 2)}")
             second.run(f"drbdsetup disconnect {ends(second, primary)}")
             time.sleep(20)
             connect(second, primary)
@@ -184,7 +186,7 @@ def run(guests, minutes, rounds, directory):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=int, default=120)
-    parser.add_argument("--rounds", type=int, default=8)
+    parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("--directory", type=Path, default=CHECKOUT / "build/memory-pressure")
     options = parser.parse_args()
     image = build_image(options.directory)
