@@ -9,7 +9,9 @@ from tests.support.mirrors.world import (
     NAMES,
     World,
     act,
+    clear_caches,
     decide,
+    first_world,
     is_whole,
     look,
     receive,
@@ -43,6 +45,15 @@ class ProgressCheck:
                 return
             passed.append(world)
         raise BrokenGuaranteeError(f"the mirror doesn't become whole: {world}")
+
+
+def whole_world(nodes):
+    """Return a new mirror that has become whole."""
+    clear_caches()
+    world = first_world(nodes)
+    while not is_whole(world):
+        world = _run_round(world, range(nodes))
+    return world
 
 
 def _check_failover(world, dead):

@@ -39,6 +39,30 @@ def search(nodes, max_faults=None):
             return
 
 
+def search_from(start, fault_names):
+    """Visit the states that follow `start` if only the named faults occur, the nearest first."""
+    clear_caches()
+
+    def successors(world):
+        yield from steps(world)
+        yield from (fault for fault in faults(world) if fault[0].startswith(fault_names))
+
+    parents = {start: None}
+    queue = deque(parents)
+    while queue:
+        queue += _unseen(queue.popleft(), successors, parents)
+
+
+def replay(start, history):
+    """Take the steps that `history` names, separated by commas, with every choice of delayed orders."""
+    clear_caches()
+    worlds = {start}
+    for wanted in map(str.strip, history.split(",")):
+        worlds = {result for world in worlds for name, result in (*steps(world), *faults(world)) if name == wanted}
+        if not worlds:
+            raise LookupError(f"the step {wanted!r} isn't possible")
+
+
 def _unseen(world, successors, parents):
     unseen = []
     try:
