@@ -10,6 +10,9 @@ DEFAULT_VXLAN_PORT = 2377
 WIREGUARD_PORT = 2378
 """UDP port for WireGuard."""
 
+MIRROR_PORTS = range(23400, 23656)
+"""TCP ports of the mirrors' links, by the mirror's number. They are used only inside the WireGuard tunnel."""
+
 MESH_DEVICE = "stackd-mesh"
 """Name of the routing mesh's VXLAN device."""
 
