@@ -1,0 +1,269 @@
+"""The loop for one copy of a mirror: store the order, look, report, and take the step that `next_action` names.
+
+The loop does these in turn, so a report follows the end of every step of an earlier order. It acts only on an order that a
+session has brought to this daemon. Until then it only looks, so a restart changes nothing in the kernel.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Callable
+from functools import partial
+
+from msgspec.structs import replace
+
+from stackd.agent.mirrors import leaving
+from stackd.agent.mirrors.attempts import Attempts, blocking
+from stackd.agent.mirrors.files import MirrorFiles
+from stackd.agent.mirrors.next_action import Action, next_action, replaces
+from stackd.agent.mirrors.order_file import OrderFile, StoredOrder
+from stackd.agent.mirrors.steps import WORK, CopySteps
+from stackd.base.ids import NodeId
+from stackd.drbd.device import Device, Look
+from stackd.engine.state.values.mirrors import CopyState, Disk, Link, MirrorAssignment, MirrorOrder, MirrorPhase, MirrorReport
+from stackd.util.retry import wait_event
+
+LOOK_SECONDS = 20.0
+"""Interval of the looks that notice what DRBD has no event for, such as a filling filesystem."""
+SYNCING_LOOK_SECONDS = 3.0
+PROGRESS_STEP_PERCENT = 5
+
+_LOADING = "read the copy's order"
+_STORING = "store the order"
+_LOOKING = "look at the copy"
+_REMOVING = "delete the copy"
+_STEPS_OF_ONE_ORDER = tuple(work for action, work in WORK.items() if action is not Action.CONNECT)
+"""Each attempt to connect has an order of its own, so its delay and its error last until a link comes up."""
+
+
+class CopyKeeper:
+    """Keeps this node's copy of the mirror `name`. It calls `on_change` after each look."""
+
+    def __init__(
+        self,
+        name: str,
+        node_id: NodeId,
+        device: Device,
+        files: MirrorFiles,
+        group: asyncio.TaskGroup,
+        on_change: Callable[[], None],
+    ) -> None:
+        self.name = name
+        self.copy: CopyState | None = None
+        """The latest look."""
+        self.order: MirrorOrder | None = None
+        """The order that the node follows, or None while it only looks."""
+        self.is_removed = False
+        self._node_id = node_id
+        self._device = device
+        self._files = files
+        self._on_change = on_change
+        self._due = asyncio.Event()
+        self._attempts = Attempts(name)
+        self._steps = CopySteps(name, device, files, self._attempts, group, self.wake)
+        self._order_file = OrderFile(device.files.directory)
+        self._is_loaded = False
+        self._stored: StoredOrder | None = None
+        self._assignment: MirrorAssignment | None = None
+        self._connected_for: MirrorOrder | None = None
+        self._is_leaving = False
+        self._look = Look(CopyState())
+        self._report: MirrorReport | None = None
+        self._used_percent = 0
+        self._used_at = -LOOK_SECONDS
+
+    @property
+    def report(self) -> MirrorReport | None:
+        """Return the latest report, with the present state of the volumes, or None if there is none yet."""
+        if self._report is None:
+            return None
+        contents = self._files.contents(self.name)
+        error = self._attempts.error or self._report.error or contents.error
+        return replace(self._report, error=error, volumes=contents.volumes, exported=contents.exported)
+
+    def assign(self, assignment: MirrorAssignment | None) -> None:
+        if assignment != self._assignment:
+            self._assignment = assignment
+            self.wake()
+
+    def drop_outdated_report(self) -> None:
+        """Keep a report from a new leader if a later order is stored. After a restore, it asks for the latest one."""
+        if self._report is not None and self._stored is not None and self._report.order != self._stored.order:
+            self._report = None
+
+    def leave(self) -> None:
+        """Release the copy for the rest of this daemon's life, whatever the orders are. The loop still answers them."""
+        self._is_leaving = True
+        self.wake()
+
+    def wake(self) -> None:
+        self._due.set()
+
+    async def forget_order(self) -> None:
+        """Turn the files into those of no mirror, after the loop has ended. Raises OSError."""
+        await self._files.forget(self.name)
+        await blocking(self._order_file.remove)
+
+    async def run(self) -> None:
+        """Follow the orders until the copy is deleted."""
+        while not self.is_removed:
+            self._due.clear()
+            has_acted = await self._pass()
+            self._on_change()
+            delay = self._attempts.take_delay()
+            if not has_acted:
+                is_syncing = self._look.copy.link is Link.SYNCING
+                await wait_event(self._due, min(delay, SYNCING_LOOK_SECONDS if is_syncing else LOOK_SECONDS))
+
+    async def _pass(self) -> bool:
+        """Look once, and return True if a step was tried."""
+        assignment = self._assignment
+        await self._accept(assignment)
+        if not await self._attempt(_LOOKING, self._take_look):
+            return False
+        copy = self._look.copy
+        action = self._next_action(copy)
+        if self._is_worth_reporting(copy, action):
+            self._make_report(copy)
+        self._on_change()
+        if assignment != self._assignment:
+            return True  # the look is for the previous order
+        self._keep_size(copy, action)
+        if action is None and await self._remove_if_ordered(copy):
+            return True
+        if not await self._steps.take(action, assignment or MirrorAssignment(mirror=self.name, number=0, order=None)):
+            return False
+        if action is Action.CONNECT:
+            self._connected_for = self.order
+        return True
+
+    async def _attempt(self, work: str, attempt: Callable[[], Awaitable[None]]) -> bool:
+        """Try work that needs no pause after a success, and return True if it has succeeded."""
+        if self._attempts.is_due(work) and await self._attempts.run(work, attempt()):
+            self._attempts.forget(work)
+            return True
+        self._attempts.is_due(work)
+        return False
+
+    async def _accept(self, assignment: MirrorAssignment | None) -> None:
+        """Store an assignment's order, and follow it, unless a later one is stored."""
+        before, self.order = self.order, None
+        if not self._is_loaded and not await self._attempt(_LOADING, self._load):
+            return
+        if assignment is None or assignment.order is None:
+            return
+        if not replaces(assignment.order, self._stored and self._stored.order):
+            return
+        wanted = StoredOrder(order=assignment.order, number=assignment.number, volumes=assignment.volumes)
+        if wanted != self._stored and not await self._attempt(_STORING, partial(self._store, wanted)):
+            return
+        self.order = assignment.order
+        if self.order != before:
+            self._attempts.forget(*_STEPS_OF_ONE_ORDER)
+
+    async def _load(self) -> None:
+        self._stored = await blocking(self._order_file.load)
+        self._is_loaded = True
+
+    async def _store(self, stored: StoredOrder) -> None:
+        await blocking(partial(self._order_file.store, stored))
+        self._stored = stored
+
+    async def _take_look(self) -> None:
+        was_unmounting = self._steps.is_unmounting
+        was_idle = self._steps.is_idle
+        look = await blocking(self._device.look)
+        copy = look.copy
+        if was_unmounting or self._steps.is_unmounting:
+            copy = replace(copy, is_mounted=False)
+        # First, so that no task starts after the search for users.
+        self._files.follow(self.name, None if self._is_leaving else self.order, copy, self._device.root)
+        if look.copy.is_mounted:
+            copy = replace(copy, has_users=await self._files.has_users(self._device.root))
+        self._steps.note_reserved(look.reserved_bytes)
+        self._look = Look(copy, look.reserved_bytes, look.used_share, look.synced_percent)
+        self.copy = copy
+
+    def _next_action(self, copy: CopyState) -> Action | None:
+        if copy.link in (Link.SYNCING, Link.IN_SYNC):
+            self._attempts.forget(WORK[Action.CONNECT])
+        action = None
+        if self._is_leaving:
+            action = leaving.next_action(copy)
+        elif self.order is not None:
+            action = next_action(self.order, self._node_id, copy, has_connected=self._connected_for == self.order)
+        if action is None:
+            self._attempts.forget(*_STEPS_OF_ONE_ORDER)
+        self._steps.want(action)
+        return action
+
+    def _is_worth_reporting(self, copy: CopyState, action: Action | None) -> bool:
+        """Return False if the leader would draw a wrong conclusion from a state that is about to change.
+
+        A link that is still down would count as refused. One that is still up would rule out this copy, and cause a failover.
+        """
+        if action is Action.CONNECT:
+            return False
+        if action is Action.DISCONNECT:
+            return self._attempts.has_failed(WORK[action])
+        return not (self._is_leaving and leaving.would_invite_link(self.order, copy))
+
+    def _make_report(self, copy: CopyState) -> None:
+        if self._stored is None:
+            return
+        now = asyncio.get_running_loop().time()
+        percent = 100 * self._look.used_share
+        if not copy.is_mounted:
+            self._used_percent = 0
+        elif abs(percent - self._used_percent) >= 1 and (not self._used_percent or now - self._used_at >= LOOK_SECONDS / 2):
+            self._used_percent = round(percent)
+            self._used_at = now
+        self._report = MirrorReport(
+            mirror=self.name,
+            node_id=self._node_id,
+            order=self._stored.order,
+            copy=copy,
+            error=self._describe_loss(copy),
+            reserved_bytes=self._steps.reserved_bytes,
+            used_bytes=-(-copy.size_bytes * self._used_percent // 100),
+            synced_percent=self._look.synced_percent - self._look.synced_percent % PROGRESS_STEP_PERCENT,
+            number=self._stored.number,
+            assigned_volumes=self._stored.volumes,
+        )
+
+    def _describe_loss(self, copy: CopyState) -> str:
+        if self.order is not None and self._is_missing(self.order, copy):
+            return f"its files in {self._device.files.directory} are missing or damaged"
+        return ""
+
+    def _is_missing(self, order: MirrorOrder, copy: CopyState) -> bool:
+        """Return True if the primary's files are gone. They are left alone, since a user may yet bring them back."""
+        return copy.disk is Disk.ABSENT and order.primary == self._node_id and order.phase is not MirrorPhase.CREATING
+
+    def _keep_size(self, copy: CopyState, action: Action | None) -> None:
+        order = self.order
+        assignment = self._assignment
+        if order is None or assignment is None or self._is_leaving or not self._is_named(order) or self._is_missing(order, copy):
+            self._steps.reserve(0)
+        else:
+            self._steps.reserve(max(order.size_bytes, assignment.reserve_bytes))
+        if order is not None and action is None and copy.is_serving and order.primary == self._node_id:
+            self._steps.fill_device(copy.size_bytes)
+        elif not copy.is_mounted:
+            self._steps.stop_filling()
+
+    async def _remove_if_ordered(self, copy: CopyState) -> bool:
+        if self.order is None or self._is_named(self.order) or self._assignment is None or not self._assignment.removes_files:
+            return False
+        if self._steps.is_idle:
+            self.is_removed = await self._attempt(_REMOVING, self._remove)
+        return self.is_removed
+
+    async def _remove(self) -> None:
+        await self._files.forget(self.name)
+        await blocking(self._device.remove_files)
+        await blocking(partial(shutil.rmtree, self._device.files.directory))
+
+    def _is_named(self, order: MirrorOrder) -> bool:
+        return self._node_id in (order.primary, order.secondary)
