@@ -7,8 +7,9 @@ session has brought to this daemon. Until then it only looks, so a restart chang
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import shutil
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 
 from msgspec.structs import replace
@@ -55,6 +56,7 @@ class CopyKeeper:
         self.order: MirrorOrder | None = None
         """The order that the node follows, or None while it only looks."""
         self.is_removed = False
+        self.is_host_stopping = False
         self._node_id = node_id
         self._device = device
         self._files = files
@@ -80,12 +82,15 @@ class CopyKeeper:
             return None
         contents = self._files.contents(self.name)
         error = self._attempts.error or self._report.error or contents.error
-        return replace(self._report, error=error, volumes=contents.volumes, exported=contents.exported)
+        return replace(self._report, error=error, volumes=contents.volumes, moved_out=contents.moved_out)
 
     def assign(self, assignment: MirrorAssignment | None) -> None:
         if assignment != self._assignment:
             self._assignment = assignment
             self.wake()
+
+    def has_later_order(self, order: MirrorOrder) -> bool:
+        return self._stored is not None and not replaces(order, self._stored.order)
 
     def drop_outdated_report(self) -> None:
         """Keep a report from a new leader if a later order is stored. After a restore, it asks for the latest one."""
@@ -94,6 +99,7 @@ class CopyKeeper:
 
     def leave(self) -> None:
         """Release the copy for the rest of this daemon's life, whatever the orders are. The loop still answers them."""
+        self.is_host_stopping = True
         self._is_leaving = True
         self.wake()
 
@@ -109,58 +115,65 @@ class CopyKeeper:
         """Follow the orders until the copy is deleted."""
         while not self.is_removed:
             self._due.clear()
-            has_acted = await self._pass()
+            is_due = await self._pass()
             self._on_change()
             delay = self._attempts.take_delay()
-            if not has_acted:
+            if not is_due:
                 is_syncing = self._look.copy.link is Link.SYNCING
                 await wait_event(self._due, min(delay, SYNCING_LOOK_SECONDS if is_syncing else LOOK_SECONDS))
 
     async def _pass(self) -> bool:
-        """Look once, and return True if a step was tried."""
+        """Look once, and return True if the next pass is due at once."""
         assignment = self._assignment
-        await self._accept(assignment)
+        order = await self._accept(assignment)
+        if order != self.order:
+            self._attempts.forget(*_STEPS_OF_ONE_ORDER)
+        self.order = order
         if not await self._attempt(_LOOKING, self._take_look):
             return False
+
         copy = self._look.copy
         action = self._next_action(copy)
+        self._steps.want(action)
+        if action is None:
+            self._attempts.forget(*_STEPS_OF_ONE_ORDER)
+        if copy.link in (Link.SYNCING, Link.IN_SYNC):
+            self._attempts.forget(WORK[Action.CONNECT])
         if self._is_worth_reporting(copy, action):
             self._make_report(copy)
         self._on_change()
         if assignment != self._assignment:
-            return True  # the look is for the previous order
-        self._keep_size(copy, action)
-        if action is None and await self._remove_if_ordered(copy):
             return True
-        if not await self._steps.take(action, assignment or MirrorAssignment(mirror=self.name, number=0, order=None)):
-            return False
-        if action is Action.CONNECT:
-            self._connected_for = self.order
-        return True
+
+        self._keep_size(copy, action)
+        if action is None:
+            return await self._remove_if_ordered()
+        has_acted = await self._steps.take(action, assignment)
+        if has_acted and action is Action.CONNECT:
+            self._connected_for = order
+        return has_acted
 
     async def _attempt(self, work: str, attempt: Callable[[], Awaitable[None]]) -> bool:
         """Try work that needs no pause after a success, and return True if it has succeeded."""
-        if self._attempts.is_due(work) and await self._attempts.run(work, attempt()):
+        if not self._attempts.is_due(work):
+            return False
+        if await self._attempts.run(work, attempt()):
             self._attempts.forget(work)
             return True
-        self._attempts.is_due(work)
+        self.wake()  # the next pass finds out how long to wait
         return False
 
-    async def _accept(self, assignment: MirrorAssignment | None) -> None:
-        """Store an assignment's order, and follow it, unless a later one is stored."""
-        before, self.order = self.order, None
+    async def _accept(self, assignment: MirrorAssignment | None) -> MirrorOrder | None:
+        """Store an assignment's order, and return it if the node may follow it."""
         if not self._is_loaded and not await self._attempt(_LOADING, self._load):
-            return
-        if assignment is None or assignment.order is None:
-            return
-        if not replaces(assignment.order, self._stored and self._stored.order):
-            return
+            return None
+        if assignment is None or assignment.order is None or self.has_later_order(assignment.order):
+            self._attempts.forget(_STORING)
+            return None
         wanted = StoredOrder(order=assignment.order, number=assignment.number, volumes=assignment.volumes)
         if wanted != self._stored and not await self._attempt(_STORING, partial(self._store, wanted)):
-            return
-        self.order = assignment.order
-        if self.order != before:
-            self._attempts.forget(*_STEPS_OF_ONE_ORDER)
+            return None
+        return assignment.order
 
     async def _load(self) -> None:
         self._stored = await blocking(self._order_file.load)
@@ -172,31 +185,26 @@ class CopyKeeper:
 
     async def _take_look(self) -> None:
         was_unmounting = self._steps.is_unmounting
-        was_idle = self._steps.is_idle
         look = await blocking(self._device.look)
         copy = look.copy
         if was_unmounting or self._steps.is_unmounting:
             copy = replace(copy, is_mounted=False)
-        # First, so that no task starts after the search for users.
+        # This comes first, so that no task starts after the search for users.
         self._files.follow(self.name, None if self._is_leaving else self.order, copy, self._device.root)
-        if look.copy.is_mounted:
-            copy = replace(copy, has_users=await self._files.has_users(self._device.root))
+        used = replace(copy, has_users=True)
+        needs_search = look.copy.is_mounted and self._next_action(used) != self._next_action(copy)  # it reads all of /proc
+        if needs_search and await self._files.has_users(self._device.root):
+            copy = used
         self._steps.note_reserved(look.reserved_bytes)
-        self._look = Look(copy, look.reserved_bytes, look.used_share, look.synced_percent)
+        self._look = dataclasses.replace(look, copy=copy)
         self.copy = copy
 
     def _next_action(self, copy: CopyState) -> Action | None:
-        if copy.link in (Link.SYNCING, Link.IN_SYNC):
-            self._attempts.forget(WORK[Action.CONNECT])
-        action = None
         if self._is_leaving:
-            action = leaving.next_action(copy)
-        elif self.order is not None:
-            action = next_action(self.order, self._node_id, copy, has_connected=self._connected_for == self.order)
-        if action is None:
-            self._attempts.forget(*_STEPS_OF_ONE_ORDER)
-        self._steps.want(action)
-        return action
+            return leaving.next_action(copy)
+        if self.order is None:
+            return None
+        return next_action(self.order, self._node_id, copy, has_connected=self._connected_for == self.order)
 
     def _is_worth_reporting(self, copy: CopyState, action: Action | None) -> bool:
         """Return False if the leader would draw a wrong conclusion from a state that is about to change.
@@ -207,7 +215,7 @@ class CopyKeeper:
             return False
         if action is Action.DISCONNECT:
             return self._attempts.has_failed(WORK[action])
-        return not (self._is_leaving and leaving.would_invite_link(self.order, copy))
+        return not (self.is_host_stopping and leaving.would_invite_link(self.order, copy))
 
     def _make_report(self, copy: CopyState) -> None:
         if self._stored is None:
@@ -253,7 +261,7 @@ class CopyKeeper:
         elif not copy.is_mounted:
             self._steps.stop_filling()
 
-    async def _remove_if_ordered(self, copy: CopyState) -> bool:
+    async def _remove_if_ordered(self) -> bool:
         if self.order is None or self._is_named(self.order) or self._assignment is None or not self._assignment.removes_files:
             return False
         if self._steps.is_idle:

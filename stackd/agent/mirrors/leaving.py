@@ -24,14 +24,16 @@ def next_action(copy: CopyState) -> Action | None:
 
 def would_invite_link(order: MirrorOrder | None, copy: CopyState) -> bool:
     """Return True if a report could make the leader connect the copies again, just before this one goes away."""
-    return order is not None and order.phase in (MirrorPhase.ALONE, MirrorPhase.PREPARING) and copy.is_attached
+    if order is None or order.phase not in (MirrorPhase.ALONE, MirrorPhase.PREPARING):
+        return False
+    return copy.is_attached and not copy.is_primary
 
 
 def should_stay(order: MirrorOrder | None, node_id: NodeId, copy: CopyState, *, has_leader: bool) -> bool:
     """Return True if the node should wait a while before it lets go."""
     if order is None or not has_leader:
         # Nobody could resume the primary's writes. If its host is shutting down too, it needs the link to stop its tasks.
-        return not copy.is_primary and copy.link is Link.IN_SYNC and copy.is_peer_primary
+        return not copy.is_primary and copy.link is Link.IN_SYNC
     return order.primary == node_id and order.phase in (MirrorPhase.WHOLE, MirrorPhase.HANDING_OVER, MirrorPhase.CHOOSING)
 
 

@@ -10,6 +10,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from stackd.agent.mirrors import leaving
 from stackd.agent.mirrors.files import MirrorFiles
 from stackd.agent.mirrors.keeper import CopyKeeper
@@ -72,7 +74,7 @@ class NodeMirrors:
             if not _NAME.fullmatch(assignment.mirror):
                 log.warning("ignored a mirror with an invalid name: mirror=%r", assignment.mirror)
         self._assignments = {one.mirror: one for one in message.mirrors if _NAME.fullmatch(one.mirror)}
-        self._files.assign(tuple(self._assignments.values()))
+        self._files.assign([self._without_old_order(one) for one in self._assignments.values()])
         self._follow_assignments()
         self._assigned.set()
 
@@ -85,6 +87,10 @@ class NodeMirrors:
         found = {name: keeper.report for name, keeper in sorted(self._keepers.items())}
         unknown = tuple(name for name, report in found.items() if report is None)
         return MirrorReports(reports=tuple(filter(None, found.values())), unknown=unknown)
+
+    def expect_shutdown(self) -> None:
+        for keeper in self._keepers.values():
+            keeper.is_host_stopping = True
 
     async def stop_for_host(self, has_leader: Callable[[], bool]) -> tuple[str, ...]:
         """Release all copies, after their tasks have stopped. Return the mirrors whose devices are left."""
@@ -142,6 +148,13 @@ class NodeMirrors:
                 await stream.send(reports)
                 sent = reports
             await self._changed.wait()
+
+    def _without_old_order(self, assignment: MirrorAssignment) -> MirrorAssignment:
+        """Keep a deposed leader's list of volumes from counting, as its order doesn't."""
+        keeper = self._keepers.get(assignment.mirror)
+        if keeper is not None and assignment.order is not None and keeper.has_later_order(assignment.order):
+            return replace(assignment, order=None)
+        return assignment
 
     def _follow_assignments(self) -> None:
         for name, assignment in self._assignments.items():

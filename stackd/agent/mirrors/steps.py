@@ -42,7 +42,7 @@ WORK = {
     Action.DROP_DISK: "drop the copy's disk",
     Action.TEAR_DOWN: "remove the copy's device",
 }
-UNMOUNTING = "unmount the copy"
+_UNMOUNTING = "unmount the copy"
 _FILLING = "extend the filesystem"
 _RESERVING = "reserve the copy's space"
 
@@ -80,10 +80,12 @@ class CopySteps:
     def is_idle(self) -> bool:
         return not self._is_filesystem_busy and self._reserving is None
 
-    async def take(self, action: Action | None, assignment: MirrorAssignment) -> bool:
-        """Get on with an action, and return True if a step was tried. Otherwise it waits for a delay or for the background."""
-        self.want(action)
-        if action is None or not self._attempts.is_due(WORK[action]) or not self._prepare(action, assignment):
+    async def take(self, action: Action, assignment: MirrorAssignment | None) -> bool:
+        """Get on with an action, and return True if a step was tried. Otherwise it waits for a delay or for the background.
+
+        Only a node that is leaving may lack an assignment.
+        """
+        if not self._attempts.is_due(WORK[action]) or not self._prepare(action, assignment):
             return False
         log.info("changing a copy: mirror=%s step=%s", self._name, action.name.lower())
         self._is_unmounted = False
@@ -95,7 +97,7 @@ class CopySteps:
         self._wanted = action
         if action not in (Action.DEMOTE, Action.TEAR_DOWN):
             self._is_unmounted = False
-            self._attempts.forget(UNMOUNTING)
+            self._attempts.forget(_UNMOUNTING)
 
     def reserve(self, size_bytes: int) -> None:
         """Extend the files to a size in the background. With 0, stop that."""
@@ -124,38 +126,41 @@ class CopySteps:
     def stop_filling(self) -> None:
         self._attempts.forget(_FILLING)
 
-    def _prepare(self, action: Action, assignment: MirrorAssignment) -> bool:
+    def _prepare(self, action: Action, assignment: MirrorAssignment | None) -> bool:
         """Start the background work of an action, and return True if a step is left that can be taken now."""
         match action:
             case Action.CREATE | Action.RESET | Action.GROW:
-                return assignment.order is not None and self.reserved_bytes >= assignment.order.size_bytes
+                return self.reserved_bytes >= _size_of(assignment)
             case Action.MOUNT:
                 self._start_on_filesystem(WORK[action], partial(blocking, self._device.mount))
                 return False
             case Action.DEMOTE | Action.TEAR_DOWN if not self._is_unmounted:
-                self._start_on_filesystem(UNMOUNTING, self._unmount)
+                self._start_on_filesystem(_UNMOUNTING, self._unmount)
                 return False
             case _:
                 return True
 
-    async def _perform(self, action: Action, assignment: MirrorAssignment) -> None:
+    async def _perform(self, action: Action, assignment: MirrorAssignment | None) -> None:
         device = self._device
-        number = assignment.number
-        size_bytes = 0 if assignment.order is None else assignment.order.size_bytes
         match action:
             case Action.CREATE:
-                await blocking(partial(device.create, number, size_bytes))
-                self._filled_bytes = size_bytes
+                assert assignment is not None
+                await blocking(partial(device.create, assignment.number, _size_of(assignment)))
+                self._filled_bytes = _size_of(assignment)
             case Action.RESET:
-                await blocking(partial(device.reset, number, size_bytes))
+                assert assignment is not None
+                await blocking(partial(device.reset, assignment.number, _size_of(assignment)))
             case Action.ATTACH:
-                await blocking(partial(device.attach, number))
+                assert assignment is not None
+                await blocking(partial(device.attach, assignment.number))
+            case Action.CONNECT:
+                assert assignment is not None
+                addresses = (assignment.address, assignment.peer_address)
+                await blocking(partial(device.connect, assignment.number, *addresses, assignment.secret))
+            case Action.GROW:
+                await blocking(partial(device.grow, _size_of(assignment)))
             case Action.PROMOTE:
                 await blocking(device.promote)
-            case Action.GROW:
-                await blocking(partial(device.grow, size_bytes))
-            case Action.CONNECT:
-                await blocking(partial(device.connect, number, assignment.address, assignment.peer_address, assignment.secret))
             case Action.DISCONNECT:
                 await blocking(device.disconnect)
             case Action.RESUME:
@@ -210,3 +215,8 @@ class CopySteps:
             stop.set()
         self._reserving = None
         self._wake()
+
+
+def _size_of(assignment: MirrorAssignment | None) -> int:
+    assert assignment is not None and assignment.order is not None
+    return assignment.order.size_bytes

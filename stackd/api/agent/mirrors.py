@@ -21,3 +21,5 @@ class MirrorReports(Record, tag="mirror-reports"):
     """A report for each mirror of which the node has stored an order, also if the leader hasn't named it."""
 
     reports: tuple[MirrorReport, ...] = ()
+    unknown: tuple[str, ...] = ()
+    """The mirrors of which it has a copy but no report yet, as before its first look. The list is incomplete for these."""
