@@ -12,6 +12,7 @@ WIREGUARD_PORT = 2378
 
 MIRROR_PORTS = range(23400, 23656)
 """TCP ports of the mirrors' links, by the mirror's number. They are used only inside the WireGuard tunnel."""
+MIRROR_PORT_RANGE = f"{MIRROR_PORTS[0]}-{MIRROR_PORTS[-1]}"
 
 MESH_DEVICE = "stackd-mesh"
 """Name of the routing mesh's VXLAN device."""

@@ -6,7 +6,7 @@ import enum
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stackd.net.constants import MESH_DEVICE, vxlan_port
+from stackd.net.constants import MESH_DEVICE, MIRROR_PORT_RANGE, MIRROR_PORTS, vxlan_port
 from stackd.net.firewall.rules import BaseChain, Hook
 from stackd.net.kernel.host_interfaces import HostInterfaces
 
@@ -21,6 +21,7 @@ class Traffic(enum.StrEnum):
     PUBLISHED = "published ports"
     REPLIES = "replies"
     VXLAN = "VXLAN"
+    MIRRORS = "mirrors"
 
 
 _IPTABLES_MATCHES = {
@@ -28,12 +29,14 @@ _IPTABLES_MATCHES = {
     Traffic.PUBLISHED: " -m conntrack --ctstate DNAT",
     Traffic.REPLIES: " -m conntrack --ctstate RELATED,ESTABLISHED",
     Traffic.VXLAN: " -p udp --dport {port}",
+    Traffic.MIRRORS: f" -p tcp --dport {MIRROR_PORTS[0]}:{MIRROR_PORTS[-1]}",
 }
 _NFTABLES_MATCHES = {
     Traffic.ANY: "",
     Traffic.PUBLISHED: " ct status dnat",
     Traffic.REPLIES: " ct state established,related",
     Traffic.VXLAN: " udp dport {port}",
+    Traffic.MIRRORS: f" tcp dport {MIRROR_PORT_RANGE}",
 }
 
 
@@ -93,5 +96,6 @@ def _needed_rules(host: HostInterfaces) -> Iterator[AcceptRule]:
         yield AcceptRule(Hook.INPUT, 6, device, Traffic.VXLAN)
         yield AcceptRule(Hook.OUTPUT, 6, device, Traffic.VXLAN, is_outgoing=True)
         if host.has_ipv4_route(device):
-            yield AcceptRule(Hook.INPUT, 4, device, Traffic.VXLAN)
-            yield AcceptRule(Hook.OUTPUT, 4, device, Traffic.VXLAN, is_outgoing=True)
+            for traffic in (Traffic.VXLAN, Traffic.MIRRORS):
+                yield AcceptRule(Hook.INPUT, 4, device, traffic)
+                yield AcceptRule(Hook.OUTPUT, 4, device, traffic, is_outgoing=True)

@@ -10,7 +10,7 @@ from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 
 from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES
-from stackd.net.constants import TUNNEL_NETWORK, vxlan_port
+from stackd.net.constants import MIRROR_PORT_RANGE, MIRROR_PORTS, TUNNEL_NETWORK, vxlan_port
 from stackd.net.firewall.commands import rich_rule
 from stackd.net.firewall.nftables import NftablesTable
 from stackd.net.firewall.rules import Hook, Packet
@@ -29,6 +29,8 @@ def configure(table: NftablesTable, host: HostInterfaces, bridges: Sequence[str]
     options = [f"--add-interface={name}" for name in _interfaces_to_bind(table, host, bridges)]
     missing = [network for network in _tunnel_networks(host) if not table.mentions(str(network.network_address))]
     options += [f"--add-rich-rule={rich_rule(str(network), vxlan_port(), 'udp')}" for network in missing]
+    if TUNNEL_ADDRESSES in _tunnel_networks(host) and not table.mentions(str([MIRROR_PORTS[0], MIRROR_PORTS[-1]])):
+        options.append(f"--add-rich-rule={rich_rule(str(TUNNEL_ADDRESSES), MIRROR_PORT_RANGE, 'tcp')}")
     for option in options:
         run_program("firewall-cmd", option)
     return bool(options)

@@ -14,8 +14,8 @@ from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
 
-from stackd.engine.state.values.tunnel_stage import TunnelStage
-from stackd.net.constants import vxlan_port
+from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES, TunnelStage
+from stackd.net.constants import MIRROR_PORT_RANGE, vxlan_port
 from stackd.net.desired_state import DesiredNetworks
 from stackd.net.kernel.filter_table import NO_FILTER, Filter, FilterTable, render_table
 from stackd.net.kernel.netlink import Netlink
@@ -185,15 +185,21 @@ def _render_untracked(device: str) -> str:
 
 
 def _render_no_clear_text(device: str) -> str:
-    """Return the nftables chains that drop every VXLAN packet that arrives or leaves outside the WireGuard `device`."""
+    """Return the nftables chains that drop every VXLAN packet that arrives or leaves outside the WireGuard `device`.
+
+    The links of mirrors must use the device too, and only the kernel may: `skuid` matches just the sockets of processes.
+    """
     return f"""\
     chain input {{
         type filter hook input priority filter
         udp dport {vxlan_port()} iifname != "{device}" drop
+        ip daddr {TUNNEL_ADDRESSES} tcp dport {MIRROR_PORT_RANGE} iifname != "{device}" drop
     }}
     chain output {{
         type filter hook output priority filter
         udp dport {vxlan_port()} oifname != "{device}" drop
+        ip daddr {TUNNEL_ADDRESSES} tcp dport {MIRROR_PORT_RANGE} meta skuid >= 0 drop
+        ip daddr {TUNNEL_ADDRESSES} tcp sport {MIRROR_PORT_RANGE} meta skuid >= 0 drop
     }}
 """
 

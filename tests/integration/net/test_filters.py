@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES, TunnelStage
+from stackd.net.constants import MIRROR_PORTS
 from stackd.net.kernel import namespaces
 from stackd.net.kernel.filter_table import NO_FILTER, Filter, FilterTable
 from stackd.net.kernel.forwarding import Forwarding
@@ -166,3 +168,25 @@ def test_ip_forwarding_is_limited_to_stackd_interfaces_unless_the_host_is_alread
         on(node, forwarding.sync)
     assert node.run("sysctl", "-n", "net.ipv4.conf.eth0.forwarding") == "0\n"
     assert "stackd" not in node.run("nft", "list", "tables")
+
+
+def connects(source: Host, target: Host, address: str, port: int, wait: float) -> bool:
+    with on(source, socket.socket) as client, on(target, socket.socket) as server:
+        server.bind(("", port))
+        server.listen()
+        client.settimeout(wait)
+        return client.connect_ex((address, port)) == 0
+
+
+def test_ports_of_mirrors_are_closed_to_other_hosts_and_to_the_processes_of_nodes(hosts: list[Host]) -> None:
+    node, neighbour, peer = hosts
+    own, other = str(TUNNEL_ADDRESSES[1]), str(TUNNEL_ADDRESSES[2])
+    node.run("ip", "address", "add", f"{own}/16", "dev", "inner")
+    peer.run("ip", "address", "add", f"{other}/16", "dev", "eth0")
+    paths = [(neighbour, node, own), (node, node, own), (node, peer, other), (peer, node, own)]
+    assert all(connects(*path, MIRROR_PORTS[0], wait=5) for path in paths)
+
+    load(node, host_filter.build_filter("inner", (), (), (), TunnelStage.ON))
+    assert not any(connects(*path, MIRROR_PORTS[1], wait=0.2) for path in paths)
+    assert all(connects(*path, MIRROR_PORTS.stop, wait=5) for path in paths)
+    assert connects(neighbour, node, node.address, MIRROR_PORTS[2], wait=5)

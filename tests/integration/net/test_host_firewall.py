@@ -11,7 +11,7 @@ import pytest
 
 from stackd.engine.state.values import NodeWarning
 from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES
-from stackd.net.constants import TUNNEL_NETWORK
+from stackd.net.constants import MIRROR_PORTS, TUNNEL_NETWORK
 from stackd.net.firewall.commands import Firewall, open_port
 from stackd.net.firewall.reconciler import FirewallReconciler
 from stackd.net.kernel.host_interfaces import HostInterfaces
@@ -92,6 +92,7 @@ class Site:
             "lan": (self.client, self.node, self.node.address, 2377, 2377),
             "tunnel": (self.task, self.node, str(TUNNEL_NETWORK[1]), 2377, 2377),
             "ipv4 tunnel": (self.task, self.node, str(TUNNEL_ADDRESSES[1]), 2377, 2377),
+            "mirror": (self.task, self.node, str(TUNNEL_ADDRESSES[1]), MIRROR_PORTS[-1], MIRROR_PORTS[-1]),
         }[path]
         family = socket.AF_INET6 if path == "tunnel" else socket.AF_INET
         kind = socket.SOCK_DGRAM if port == 2377 else socket.SOCK_STREAM
@@ -116,7 +117,7 @@ class Site:
 
     def assert_works(self) -> None:
         assert self.sync() == []
-        assert all(map(self.passes, ("outbound", "published", "tunnel", "ipv4 tunnel")))
+        assert all(map(self.passes, ("outbound", "published", "tunnel", "ipv4 tunnel", "mirror")))
         assert self.blocks("unpublished")
 
 
