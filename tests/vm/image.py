@@ -24,6 +24,7 @@ _BOOT_PACKAGES = ("linux-image-cloud-amd64", "initramfs-tools")
 _PACKAGES = """
     systemd-sysv systemd-resolved dbus openssh-server apparmor ufw firewalld iptables
     docker.io docker-cli docker-buildx python3-venv ca-certificates bash-completion curl iproute2 procps sudo wireguard-tools
+    drbd-utils
 """
 
 _NETWORK = """\

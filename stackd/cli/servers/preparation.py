@@ -18,6 +18,7 @@ _DEPENDENCIES = "the programs that it uses, where they are missing: git, gpg, HA
 _TOOLS = {
     "wireguard-tools": "to encrypt the traffic between nodes",
     "wireguard-go": "because the kernel has no WireGuard",
+    "drbd-utils": "for mirrored volumes, since the kernel has DRBD",
     "apparmor": "to confine containers, since the kernel has AppArmor",
     "xz-utils": "with which Docker unpacks archives",
 }
@@ -75,7 +76,7 @@ def plan_installation(server: Server, options: InstallOptions, *, wants_docker: 
             return None
         raise Refused(server.purpose.code, f"cannot install stackd on {server.destination}: {cause}", hint=INSTALL_BY_HAND)
     server.check_root()
-    tools = system.lacking(*WIREGUARD, "apparmor")
+    tools = system.lacking(*WIREGUARD, "drbd-utils", "apparmor")
     if lacks_docker:
         tools += system.lacking("xz-utils")
     payload = None if system.has_stackd else payload_for(server, system, options.package)

@@ -29,6 +29,7 @@ esac
 missing_tools() {
   command -v wg >/dev/null || echo wireguard-tools
   [ -d /sys/module/wireguard ] || modinfo wireguard >/dev/null 2>&1 || command -v wireguard-go >/dev/null || echo wireguard-go
+  ! modinfo drbd >/dev/null 2>&1 || command -v drbdsetup >/dev/null || echo drbd-utils
   ! grep -qs Y /sys/module/apparmor/parameters/enabled || command -v apparmor_parser >/dev/null || echo apparmor
   command -v xz >/dev/null || echo xz-utils
 }

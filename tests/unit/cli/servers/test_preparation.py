@@ -75,7 +75,7 @@ def test_only_what_is_missing_is_installed(server, facts, state, installed):
 
 
 def test_the_list_names_each_tool_and_the_ports(server, capsys):
-    tools = ["wireguard-tools", "wireguard-go", "apparmor", "xz-utils"]
+    tools = ["wireguard-tools", "wireguard-go", "drbd-utils", "apparmor", "xz-utils"]
     server.system = replace(BARE, missing_tools=" ".join(tools))
     prepare(server, dry_run=True)
     said = capsys.readouterr().err
