@@ -12,17 +12,20 @@ from stackd.agent.disk_usage import is_worth_reporting, measure_disks
 from stackd.agent.executor.base import Executor
 from stackd.agent.host_monitor import HostMonitor
 from stackd.agent.ingress import IngressNode
+from stackd.agent.mirrors.support import describe_support
 from stackd.agent.node_health import NodeHealth
 from stackd.agent.routing_mesh import RoutingMeshNode
 from stackd.agent.tasks.state_store import TaskStateStore
 from stackd.api.agent.images import COLLECTS_IMAGES_FEATURE
 from stackd.api.agent.layers import KEEPS_LAYERS_FEATURE, LOOKS_ON_REQUEST_FEATURE
+from stackd.api.agent.mirrors import MIRRORS_FEATURE
 from stackd.api.agent.usage_history import KEEPS_HISTORY_FEATURE
 from stackd.api.agent.volumes import BACKUP_FEATURE
 from stackd.backup.programs import is_installed
 from stackd.base import previous_release
 from stackd.base.errors import StackdError
 from stackd.base.ids import NodeId
+from stackd.drbd.host import Host
 from stackd.engine.state.nodes.features import CHECKS_COMMANDS_FEATURE, SPEC_FEATURES
 from stackd.engine.state.values import HOST_SHUTDOWN, NodeCondition, NodeDescription
 from stackd.engine.state.values.disks import DiskConsumer, DiskUsage
@@ -50,6 +53,7 @@ class NodeDescriber:
         has_backup_cache: bool,
         data_path_address: Callable[[], str] = str,
         monitor: HostMonitor | None = None,
+        mirror_host: Host | None = None,
         boot: str = "",
     ) -> None:
         self.description = NodeDescription(hostname=node_id, boot=boot)
@@ -66,6 +70,7 @@ class NodeDescriber:
         self._data_path_address = data_path_address
         self._has_backup_cache = has_backup_cache
         self._monitor = monitor
+        self._mirror_host = mirror_host
         self._health = NodeHealth()
         self.disks: tuple[DiskUsage, ...] = ()
         self.layers: tuple[LayerReport, ...] = ()
@@ -111,12 +116,17 @@ class NodeDescriber:
         if self._executor.images.collector is not None:
             features.append(COLLECTS_IMAGES_FEATURE)
         features.append(CHECKS_COMMANDS_FEATURE)
+        mirror_support = None
+        if self._mirror_host is not None:
+            features.append(MIRRORS_FEATURE)
+            mirror_support = describe_support(self._mirror_host, self.description.mirror_support)
         description = msgspec.structs.replace(
             description,
             features=tuple(features),
             disks=tuple(msgspec.structs.replace(one, largest=self._largest.get(one.path)) for one in self.disks),
             layers=self.layers,
             unmarked_volumes=self.unmarked_volumes,
+            mirror_support=mirror_support,
             boot=self.description.boot,
             is_proxy_down=is_proxy_down,
             data_path_address=self._data_path_address(),

@@ -23,7 +23,9 @@ _NETLINK_GENERIC, _NLMSG_ERROR = 16, 2
 _CONTROL_FAMILY, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 0x10, 3, 1, 2
 _GENERIC_HEADER = struct.Struct("=BBxx")
 _DRBD_HEADER = struct.Struct("=Ii")
-_DRBD_VERSION, _CONNECT, _NO_MINOR, _NO_ERROR = 1, 10, 0xFFFFFFFF, 101
+_DRBD_VERSION, _CONNECT, _NO_MINOR = 1, 10, 0xFFFFFFFF
+_SUCCESSES = range(1, 102)
+"""Lower codes are refused changes of state, and higher ones are invalid requests."""
 _CONTEXT, _RESOURCE, _OWN_ADDRESS, _PEER_ADDRESS = 2, 2, 3, 4
 _NET_OPTIONS = 5
 _OPTION_NUMBERS = {
@@ -98,7 +100,7 @@ def connect(resource: str, ends: Ends, secret: str) -> None:
         found = _ask(netlink, _CONTROL_FAMILY, _GET_FAMILY, raw_attribute(_FAMILY_NAME, _value("drbd")))
         (family,) = struct.unpack("=H", split_attributes(found)[_FAMILY_ID])
         _, code = _DRBD_HEADER.unpack_from(_ask(netlink, family, _CONNECT, body))
-    if code != _NO_ERROR:
+    if code not in _SUCCESSES:
         raise OSError(errno.EIO, f"the kernel's DRBD refuses to connect, with its error {code}")
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import re
+import shutil
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache
@@ -15,6 +16,9 @@ from stackd.drbd.programs import Run
 from stackd.net.constants import WIREGUARD_DEVICE_PREFIX
 from stackd.net.kernel.programs import find_program
 
+DIRECTORY_NAME = "mirrors"
+"""The directory of the copies, within a node's data directory."""
+
 _VERSION = "8.4."
 _PACKAGES = {
     "drbdsetup": "drbd-utils",
@@ -23,7 +27,6 @@ _PACKAGES = {
     "resize2fs": "e2fsprogs",
     "losetup": "mount",
     "modprobe": "kmod",
-    "nft": "nftables",
 }
 _OVERWRITING_FILESYSTEMS = ("ext4", "ext3", "xfs")
 """The others, such as btrfs and ZFS, allocate new blocks for each write."""
@@ -58,6 +61,14 @@ class Host:
         releases = [path.name.removeprefix("vmlinuz-") for path in (self.root / "boot").glob("vmlinuz-[0-9]*")]
         newest = max(releases, key=_version_key, default="")
         return newest if newest and not _is_own(self._module(newest, "drbd")) else ""
+
+    def disk_bytes(self) -> tuple[int, int]:
+        """Return the size of the copies' disk, and its free space."""
+        usage = shutil.disk_usage(self._nearest_directory())
+        return usage.total, usage.free
+
+    def _nearest_directory(self) -> Path:
+        return next(path for path in (self.directory, *self.directory.parents) if path.exists())
 
     def _module_obstacle(self) -> Obstacle | None:
         version = _loaded_version(self.root)
@@ -114,8 +125,7 @@ class Host:
         )
 
     def _filesystem_type(self) -> str:
-        existing = next(path for path in (self.directory, *self.directory.parents) if path.exists())
-        device = existing.stat().st_dev
+        device = self._nearest_directory().stat().st_dev
         number = f"{os.major(device)}:{os.minor(device)}"
         for line in (self.root / "proc/self/mountinfo").read_text(errors="replace").splitlines():
             if line.split()[2] == number:

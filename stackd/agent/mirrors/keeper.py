@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from stackd.agent.mirrors import leaving
 from stackd.agent.mirrors.attempts import Attempts, blocking
 from stackd.agent.mirrors.files import MirrorFiles
-from stackd.agent.mirrors.next_action import Action, next_action, replaces
+from stackd.agent.mirrors.next_action import Action, may_start_task, next_action, replaces
 from stackd.agent.mirrors.order_file import OrderFile, StoredOrder
 from stackd.agent.mirrors.steps import WORK, CopySteps
 from stackd.base.ids import NodeId
@@ -250,16 +250,18 @@ class CopyKeeper:
         return copy.disk is Disk.ABSENT and order.primary == self._node_id and order.phase is not MirrorPhase.CREATING
 
     def _keep_size(self, copy: CopyState, action: Action | None) -> None:
-        order = self.order
-        assignment = self._assignment
-        if order is None or assignment is None or self._is_leaving or not self._is_named(order) or self._is_missing(order, copy):
-            self._steps.reserve(0)
-        else:
-            self._steps.reserve(max(order.size_bytes, assignment.reserve_bytes))
-        if order is not None and action is None and copy.is_serving and order.primary == self._node_id:
+        self._steps.reserve(self._bytes_to_reserve(copy))
+        if self.order is not None and action is None and may_start_task(self.order, self._node_id, copy):
             self._steps.fill_device(copy.size_bytes)
         elif not copy.is_mounted:
             self._steps.stop_filling()
+
+    def _bytes_to_reserve(self, copy: CopyState) -> int:
+        if self.order is None or self._assignment is None or self._is_leaving:
+            return 0
+        if not self._is_named(self.order) or self._is_missing(self.order, copy):
+            return 0
+        return max(self.order.size_bytes, self._assignment.reserve_bytes)
 
     async def _remove_if_ordered(self) -> bool:
         if self.order is None or self._is_named(self.order) or self._assignment is None or not self._assignment.removes_files:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from stackd.agent.mirrors import leaving
 from stackd.agent.mirrors.files import MirrorFiles
 from stackd.agent.mirrors.keeper import CopyKeeper
+from stackd.agent.mirrors.order_file import list_copies
 from stackd.api.agent.messages import FromAgent, FromManager
 from stackd.api.agent.mirrors import MirrorAssignments, MirrorReports
 from stackd.api.rpc.stream import Stream
@@ -66,8 +67,8 @@ class NodeMirrors:
         self._assigned = asyncio.Event()
         """Set once the present session has brought assignments."""
         files.on_change = self._changed.set
-        for path in sorted(directory.glob("*/order")):
-            self._start(path.parent.name)
+        for name in list_copies(directory):
+            self._start(name)
 
     def assign(self, message: MirrorAssignments) -> None:
         for assignment in message.mirrors:

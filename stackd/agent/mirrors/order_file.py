@@ -1,7 +1,7 @@
 """The file in which a node keeps the latest order for its copy of a mirror.
 
-It has two slots of a fixed size, which are overwritten in turn. So storing an order needs no free space, and a torn write leaves
-the previous one, on which the node was still acting.
+It has two slots of a fixed size, which are overwritten in turn. So storing an order needs no free space, and a torn write
+leaves the previous one, on which the node was still acting.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from stackd.util.files import sync_directory, write_atomic
 
 SLOT_BYTES = 64 * 1024
 
+_FILE_NAME = "order"
 _CHECKSUM = struct.Struct(">I")
 _HEADER = struct.Struct(">QI")
 """The serial number of the write, and the length of the record. The checksum before it covers both and the record."""
@@ -37,7 +38,7 @@ class OrderFile:
     """Its methods block, and raise OSError. `load` must come first."""
 
     def __init__(self, directory: Path) -> None:
-        self.path = directory / "order"
+        self.path = directory / _FILE_NAME
         self._serial = 0
 
     def load(self) -> StoredOrder | None:
@@ -76,6 +77,11 @@ class OrderFile:
             path.mkdir(mode=0o700, exist_ok=True)
             sync_directory(path.parent)
         write_atomic(self.path, 2 * slot.ljust(SLOT_BYTES, b"\0"), mode=0o600, durable=True)
+
+
+def list_copies(directory: Path) -> list[str]:
+    """Return the mirrors of which a node's `directory` has an order."""
+    return sorted(path.parent.name for path in directory.glob(f"*/{_FILE_NAME}"))
 
 
 def _render_slot(serial: int, stored: StoredOrder) -> bytes:

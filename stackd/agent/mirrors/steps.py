@@ -1,8 +1,8 @@
 """Carries out the actions on one copy of a mirror.
 
 A step that changes DRBD's state is short, and the copy's loop waits for it. Work on the filesystem blocks while the writes are
-frozen, and reserving the space takes minutes, so both run in the background, and wake the loop when they end. They change nothing
-on which the leader's choices rest.
+frozen, and reserving the space takes minutes, so both run in the background, and wake the loop when they end. They change
+nothing on which the leader's choices rest.
 """
 
 from __future__ import annotations
@@ -218,5 +218,6 @@ class CopySteps:
 
 
 def _size_of(assignment: MirrorAssignment | None) -> int:
-    assert assignment is not None and assignment.order is not None
+    assert assignment is not None
+    assert assignment.order is not None
     return assignment.order.size_bytes

@@ -14,6 +14,7 @@ from stackd.base.disks import FILLING_PERCENT
 from stackd.base.errors import StackdError
 from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortMode
 from stackd.daemon.doctor.finding import Finding, Level
+from stackd.daemon.doctor.mirror_checks import check_mirrors
 from stackd.daemon.doctor.network_checks import check_firewall, check_ipv6
 from stackd.gitops.git.mirror import check_version
 from stackd.ingress.haproxy_process import OLDEST_VERSION
@@ -51,6 +52,7 @@ def run_checks(facts: HostFacts) -> tuple[Finding, ...]:
         *check_ipv6(facts),
         _clock(facts),
         _disk(facts),
+        *check_mirrors(facts),
         _files(facts),
         _processes(facts),
         _git(facts),

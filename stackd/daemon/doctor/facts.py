@@ -66,6 +66,17 @@ class OldMonitor:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class MirrorFacts:
+    """The host's support for mirrored volumes, as in `MirrorSupport`. `left_over` are the copies that belong to no cluster."""
+
+    obstacle: str = ""
+    hint: str = ""
+    kernel_without_drbd: str = ""
+    has_copies: bool = False
+    left_over: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class HostFacts:
     """The information that `stackd doctor` collects about a host, as seen by the current user. Unknown values are None.
 
@@ -130,6 +141,7 @@ class HostFacts:
     has_ipv6: bool = False
     version: str = ""
     daemon_version: str = ""
+    mirrors: MirrorFacts | None = None
 
     @property
     def uses_docker(self) -> bool:

@@ -24,13 +24,16 @@ from stackd.agent.executor.process import detect_port_mode
 from stackd.agent.executor.process.cgroups import CGROUP_ROOT, CgroupDriver, detect
 from stackd.agent.executor.process.plan.apparmor import profile_obstacle
 from stackd.agent.executor.process.plan.rootless import image_support_error
+from stackd.agent.mirrors.order_file import list_copies
+from stackd.agent.mirrors.support import describe_support
 from stackd.api.transport.addresses import DEFAULT_PORT
 from stackd.base.errors import StackdError, TaskFault
-from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, PortConflict, PortMode, RequiredPort
+from stackd.daemon.doctor.facts import DiskCapacity, DockerState, HostFacts, MirrorFacts, PortConflict, PortMode, RequiredPort
 from stackd.daemon.doctor.process_probes import find_old_monitors, has_idle_haproxy
 from stackd.daemon.executors import docker_host
 from stackd.daemon.options import UpOptions
 from stackd.daemon.state.identity import Identity, load_identity
+from stackd.drbd.host import DIRECTORY_NAME, Host
 from stackd.ingress.haproxy_process import find_haproxy, haproxy_version, supports_lua
 from stackd.net.constants import DEFAULT_VXLAN_PORT
 from stackd.net.firewall.commands import Firewall
@@ -128,6 +131,19 @@ def probe_host(
         has_ipv6=bool(default_source(6)),
         version=__version__,
         daemon_version=daemon_version,
+        mirrors=_mirrors(data_dir / DIRECTORY_NAME) if root and platform.system() == "Linux" else None,
+    )
+
+
+def _mirrors(directory: Path) -> MirrorFacts:
+    support = describe_support(Host(directory), None)
+    copies = list_copies(directory)
+    return MirrorFacts(
+        obstacle=support.obstacle,
+        hint=support.hint,
+        kernel_without_drbd=support.kernel_without_drbd,
+        has_copies=bool(copies),
+        left_over=tuple(str(data.parent) for data in sorted(directory.glob("*/data")) if data.parent.name not in copies),
     )
 
 

@@ -1,4 +1,4 @@
-"""Checks `stackd.drbd` against the real kernel, and with it what the rules assume: `python -m tests.vm.mirrors.adapter [CASE...]`.
+"""Checks `stackd.drbd` and what the rules assume on the real kernel: `python -m tests.vm.mirrors.adapter [CASE...]`.
 
 Two guests run only the adapter. Each case takes the steps that `next_action` would, and compares the looks with the model's.
 """
