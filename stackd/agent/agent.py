@@ -19,6 +19,7 @@ from stackd.agent.layers.watcher import LayerWatcher
 from stackd.agent.logs.archive import LogArchive
 from stackd.agent.logs.search import NodeLogs
 from stackd.agent.mirrors.files import MirrorFiles
+from stackd.agent.mirrors.node import NodeMirrors
 from stackd.agent.mirrors.table import MirrorTable
 from stackd.agent.networking import NodeNetworking
 from stackd.agent.node_describer import NodeDescriber
@@ -46,6 +47,7 @@ from stackd.api.agent.messages import (
 from stackd.base.errors import Unavailable
 from stackd.base.ids import Entropy, NodeId
 from stackd.base.time import SteadyClock
+from stackd.drbd.host import DIRECTORY_NAME, Host
 from stackd.engine.state.values import NodeDescription
 from stackd.engine.state.values.disks import ConsumerKind
 from stackd.engine.state.values.layers import LayerReport
@@ -80,6 +82,7 @@ class Agent:
         self._on_config = membership.on_config
         self._host = host
         self._archive = LogArchive(host.log_archive, clock) if host.log_archive else None
+        self._mirror_host = Host(host.data_dir / DIRECTORY_NAME) if host.data_dir else None
         heartbeat_due = asyncio.Event()
         mesh = host.mesh or RoutingMeshNode()
         ingress = IngressNode(
@@ -95,13 +98,14 @@ class Agent:
             data_path_address=membership.data_path_address,
             has_backup_cache=host.cache is not None,
             monitor=host.monitor,
+            mirror_host=self._mirror_host,
             boot=clock.boot,
         )
         self._heartbeats = Heartbeats(node_id, clock, self._describer, ingress, membership.certificate, heartbeat_due)
         self._connection = LeaderConnection(node_id, connect, entropy, membership.on_goodbye)
         self._shutdown = HostShutdown(self._heartbeats.send_now, self._connection.is_connected)
         self._tasks: TaskSet | None = None
-        self._mirror_files: MirrorFiles | None = None
+        self._mirrors: NodeMirrors | None = None
         self._restored = asyncio.Event()
         """Set once the tasks of the previous agent process have been loaded."""
         self._offline: OfflineMode | None = None
@@ -165,6 +169,8 @@ class Agent:
             await asyncio.wait([self._connection_task])
         if self._tasks is not None:
             self._tasks.apply(Assignments(sequence=0, complete=True))
+        if self._mirrors is not None:
+            await self._mirrors.leave_cluster(self.wait_idle())
         await self.wait_idle()
         await self._networking.remove()
 
@@ -175,11 +181,17 @@ class Agent:
         return tuple(runner.assignment.name for runner in (await self._restored_tasks()).started())
 
     async def stop_for_host(self) -> tuple[str, ...]:
-        """Stop all of this node's tasks because the host is shutting down, and return the names of those that didn't stop in
-        time.
+        """Stop all of this node's tasks and release its mirrors, because the host is shutting down. Return the names of the
+        tasks that didn't stop in time.
         """
         self._describer.is_host_stopping = True
-        return tuple(runner.assignment.name for runner in await self._shutdown.stop_tasks(await self._restored_tasks()))
+        tasks = await self._restored_tasks()
+        if self._mirrors is not None:
+            self._mirrors.expect_shutdown()
+        await self._shutdown.stop_tasks(tasks)
+        if self._mirrors is not None:
+            await self._mirrors.stop_for_host(self._connection.is_connected)
+        return tuple(runner.assignment.name for runner in tasks.started())
 
     async def announce_stop(self) -> None:
         """Tell the leader that the daemon exits on purpose, so that it waits for a restart before it moves the tasks."""
@@ -225,6 +237,7 @@ class Agent:
                     reporter=reporter,
                     heartbeats=self._heartbeats,
                     networking=self._networking,
+                    mirrors=self._mirrors,
                     shutdown=self._shutdown,
                     offline=self._offline,
                     targets=targets,
@@ -252,7 +265,9 @@ class Agent:
             mounts=KnownMounts(self._host.data_dir / "agent" / "mounts") if self._host.data_dir else None,
             mirrors=MirrorTable(self._node_id, self._host.data_dir and self._host.data_dir / "agent" / "mirrored-volumes"),
         )
-        self._mirror_files = MirrorFiles(tasks.volumes, tasks, group)
+        if self._mirror_host is not None:
+            files = MirrorFiles(tasks.volumes, tasks, group)
+            self._mirrors = NodeMirrors(self._node_id, self._mirror_host.directory, files, group)
         lease = LeaseKeeper(self._node_id, self._state, self._clock, tasks)
         group.create_task(lease.run(), name="lease")
         await tasks.restore()

@@ -23,6 +23,7 @@ from stackd.base.ids import NodeId
 from stackd.drbd import events
 from stackd.drbd.device import Device
 from stackd.engine.state.values.mirrors import Disk, MirrorAssignment
+from stackd.util.retry import first_of
 
 log = logging.getLogger(__name__)
 
@@ -109,8 +110,12 @@ class NodeMirrors:
         await self._wait_while(is_awaited, ANSWER_SECONDS)
         return left
 
-    async def leave_cluster(self) -> None:
-        """Release all copies, and forget their orders. The data stays, as that of other volumes does."""
+    async def leave_cluster(self, tasks_ended: Coroutine[None, None, None]) -> None:
+        """Release all copies after their tasks, and forget their orders. The data stays, as that of other volumes does.
+
+        No leader can resume frozen writes any more, so their tasks end only with the release.
+        """
+        await first_of(tasks_ended, self._wait_for_freeze())
         left = await self._release()
         for loop in self._loops.values():
             loop.cancel()
@@ -121,6 +126,10 @@ class NodeMirrors:
                     log.warning("kept the data of a mirror: path=%s", self._directory / name)
             except OSError as error:
                 log.warning("failed to forget a mirror: mirror=%s error=%s", name, error)
+
+    async def _wait_for_freeze(self) -> None:
+        while not any(keeper.copy is not None and keeper.copy.is_frozen for keeper in self._keepers.values()):
+            await asyncio.sleep(_POLL_SECONDS)
 
     async def _release(self) -> tuple[str, ...]:
         self._is_leaving = True
@@ -167,7 +176,9 @@ class NodeMirrors:
     def _needs_keeper(self, assignment: MirrorAssignment) -> bool:
         if assignment.order is None:
             return False
-        return not assignment.removes_files or (self._directory / assignment.mirror).exists()
+        if not assignment.removes_files or self._node_id in (assignment.order.primary, assignment.order.secondary):
+            return True
+        return (self._directory / assignment.mirror).exists()
 
     def _start(self, name: str) -> None:
         device = self._kernel.device(name, self._directory / name)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from stackd.agent.host_shutdown import HostShutdown
 from stackd.agent.logs.archive import LogArchive
+from stackd.agent.mirrors.node import NodeMirrors
 from stackd.agent.networking import NodeNetworking
 from stackd.agent.offline.mode import OfflineMode
 from stackd.agent.session.heartbeats import Heartbeats
@@ -52,6 +53,7 @@ class NodeSessionHandler:
     reporter: StatusReporter
     heartbeats: Heartbeats
     networking: NodeNetworking
+    mirrors: NodeMirrors | None
     shutdown: HostShutdown
     offline: OfflineMode | None
     targets: RequestTargets
@@ -82,6 +84,8 @@ class NodeSessionHandler:
         group.create_task(self.reporter.run(stream))
         group.create_task(self.tasks.inventory.run(self.heartbeats.send_now))
         group.create_task(self.heartbeats.run(stream, self.tasks, self.lease, heartbeat))
+        if self.mirrors is not None:
+            self.mirrors.serve(stream, group)
         requests = RequestRouter(self.targets, stream, group)
 
         async def handle(message: SessionMessage) -> None:
@@ -108,7 +112,8 @@ class NodeSessionHandler:
                 case NetworkBarrier():
                     group.create_task(self._acknowledge(message, stream))
                 case MirrorAssignments():
-                    log.warning("ignored the assignments of mirrors, which this node has not offered to keep")
+                    assert self.mirrors is not None  # or the node wouldn't have the feature
+                    self.mirrors.assign(message)
                 case _:
                     requests.handle(message)
 

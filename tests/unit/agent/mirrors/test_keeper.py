@@ -227,7 +227,6 @@ async def test_primary_whose_files_are_gone_makes_no_new_ones(pair, a, b):
 @on_pair
 async def test_copy_is_deleted_only_once_no_order_names_it(pair, a, b):
     pair.extras[b] = {"removes_files": True}
-    (b.directory / NAME).mkdir(parents=True)
     await pair.reach(WHOLE, a)
     assert "remove_files" not in b.calls
     pair.wishes = replace(pair.wishes, nodes=frozenset("a"))
@@ -281,8 +280,20 @@ async def test_shutdown_goes_on_without_a_copy_that_hangs(pair, a, b):
 async def test_node_that_leaves_its_cluster_keeps_the_data_but_not_the_order(pair, a, b):
     await pair.reach(WHOLE, a)
     pair.unreachable.add(b)
-    await b.mirrors.leave_cluster()
+    await b.mirrors.leave_cluster(asyncio.sleep(0))
     assert (b.host.disk, b.host.files.has_all, list_copies(b.directory)) == (None, True, [])
+
+
+@on_pair
+async def test_node_that_leaves_its_cluster_does_not_wait_for_frozen_tasks(pair, a, b):
+    await whole_with_task(pair)
+    pair.unreachable.add(a)
+    leaving = asyncio.create_task(a.mirrors.leave_cluster(until(lambda: not a.host.has_users)))
+    await asyncio.sleep(0.1)
+    assert a.calls == []
+    pair.cut_wire()
+    await leaving
+    assert (a.host.disk, a.host.has_users) == (None, False)
 
 
 @on_pair
