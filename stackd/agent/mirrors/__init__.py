@@ -1,1 +1,1 @@
-"""Keeps this node's copies of mirrored volumes as the leader orders. `next_action` has the rules; start there."""
+"""Keeps this node's copies of mirrored volumes as the leader orders. `next_action` has the rules, and `keeper` the loop."""

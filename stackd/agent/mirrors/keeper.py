@@ -69,6 +69,9 @@ class CopyKeeper:
         self._stored: StoredOrder | None = None
         self._assignment: MirrorAssignment | None = None
         self._connected_for: MirrorOrder | None = None
+        self._refused_for: MirrorOrder | None = None
+        self._refusals = 0
+        """The attempts to connect that DRBD has given up since a link was last up."""
         self._is_leaving = False
         self._look = Look(CopyState())
         self._report: MirrorReport | None = None
@@ -137,8 +140,7 @@ class CopyKeeper:
         self._steps.want(action)
         if action is None:
             self._attempts.forget(*_STEPS_OF_ONE_ORDER)
-        if copy.link in (Link.SYNCING, Link.IN_SYNC):
-            self._attempts.forget(WORK[Action.CONNECT])
+        self._note_link(copy.link)
         if self._is_worth_reporting(copy, action):
             self._make_report(copy)
         self._on_change()
@@ -206,6 +208,14 @@ class CopyKeeper:
             return None
         return next_action(self.order, self._node_id, copy, has_connected=self._connected_for == self.order)
 
+    def _note_link(self, link: Link) -> None:
+        if link in (Link.SYNCING, Link.IN_SYNC):
+            self._attempts.forget(WORK[Action.CONNECT])
+            self._refusals = 0
+        elif link is Link.DOWN and self.order == self._connected_for and self.order not in (None, self._refused_for):
+            self._refused_for = self.order
+            self._refusals += 1
+
     def _is_worth_reporting(self, copy: CopyState, action: Action | None) -> bool:
         """Return False if the leader would draw a wrong conclusion from a state that is about to change.
 
@@ -232,7 +242,7 @@ class CopyKeeper:
             node_id=self._node_id,
             order=self._stored.order,
             copy=copy,
-            error=self._describe_loss(copy),
+            error=self._describe_trouble(copy),
             reserved_bytes=self._steps.reserved_bytes,
             used_bytes=-(-copy.size_bytes * self._used_percent // 100),
             synced_percent=self._look.synced_percent - self._look.synced_percent % PROGRESS_STEP_PERCENT,
@@ -240,9 +250,11 @@ class CopyKeeper:
             assigned_volumes=self._stored.volumes,
         )
 
-    def _describe_loss(self, copy: CopyState) -> str:
+    def _describe_trouble(self, copy: CopyState) -> str:
         if self.order is not None and self._is_missing(self.order, copy):
             return f"its files in {self._device.files.directory} are missing or damaged"
+        if self._refusals > 1:  # the first one is usually settled by comparing all blocks
+            return "DRBD keeps refusing the link to the other copy; `journalctl -k -g drbd` on the node says why"
         return ""
 
     def _is_missing(self, order: MirrorOrder, copy: CopyState) -> bool:

@@ -77,7 +77,7 @@ class ModelDevice:
         self._call("promote", Action.PROMOTE)
 
     def connect(self, *_):
-        self._call("connect", Action.CONNECT)
+        self._call("connect", None if self._node.refuses_links else Action.CONNECT)
 
     def disconnect(self):
         self._call("disconnect", Action.DISCONNECT)
@@ -151,6 +151,7 @@ class Node:
         self.calls = []
         self.held = {}
         self.failing = set()
+        self.refuses_links = False
         self.reserved_bytes = 0
         self.messages = []
         self.on_event = bool

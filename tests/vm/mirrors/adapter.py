@@ -1,6 +1,7 @@
 """Checks `stackd.drbd` and what the rules assume on the real kernel: `python -m tests.vm.mirrors.adapter [CASE...]`.
 
-Two guests run only the adapter. Each case takes the steps that `next_action` would, and compares the looks with the model's.
+Two guests run only the adapter, behind stackd's packet filter, with their network cards in place of the tunnel. Each case takes
+the steps that `next_action` would, and expects the looks that the model of DRBD gives.
 """
 
 from __future__ import annotations
@@ -21,6 +22,9 @@ import msgspec
 from stackd.drbd.device import Look
 from stackd.drbd.status import parse_metadata, state_on_disk
 from stackd.engine.state.values.mirrors import CopyState, Disk, Link
+from stackd.engine.state.values.tunnel_stage import TUNNEL_ADDRESSES, TunnelStage
+from stackd.net.kernel.filter_table import render_table
+from stackd.net.overlay.host_filter import build_filter
 from tests.vm.guest import AS_NEIGHBOR, Guest, create_network, eventually, output_of, remove_network
 from tests.vm.image import CHECKOUT, Image
 
@@ -51,6 +55,7 @@ class Node:
     def __init__(self, guest):
         self.guest = guest
         self.run = guest.run
+        self.address = str(TUNNEL_ADDRESSES[int(guest.address.rpartition(".")[2])])
         self._server = None
 
     def start(self):
@@ -59,6 +64,9 @@ class Node:
             archive.add(CHECKOUT / "stackd/drbd", "stackd/drbd")
             archive.add(Path(__file__).with_name("adapter_server.py"), "adapter_server.py")
         self.run("tar -xC /opt/code", stdin=source.getvalue())
+        self.run(f"ip address replace {self.address}/16 dev eth0")
+        rules = render_table("inet stackd_filter", build_filter("eth0", (), (), (), TunnelStage.ON))
+        self.run("nft -f -", stdin=rules.encode())
         command = f"cd /opt/code; STACKD_MIRROR_TIMEOUT={TIMEOUT_SECONDS} exec /opt/python/bin/python3 -m adapter_server"
         self._server = subprocess.Popen(self.guest.command(command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
@@ -88,7 +96,7 @@ class Node:
         return eventually(lambda: self.expect(**fields))
 
     def connect_to(self, peer, secret="secret"):
-        self.connect(NUMBER, self.guest.address, peer.guest.address, secret)
+        self.connect(NUMBER, self.address, peer.address, secret)
 
     def write(self, name):
         self.run(f"echo {name} | dd of={ROOT}/{name} conv=fsync status=none")

@@ -157,15 +157,16 @@ async def test_failing_step_is_reported_and_retried_with_growing_delays(pair, a,
 
 @on_pair
 async def test_refused_connections_are_paced_across_their_orders(pair, a, b):
-    b.failing.add("connect")
+    b.refuses_links = True
     pair.decide()
     await until(lambda: b.calls.count("connect") == 1)
     began = asyncio.get_running_loop().time()
     await until(lambda: b.calls.count("connect") == 4)
     assert asyncio.get_running_loop().time() - began > 0.5
-    assert b.report.error == "cannot connect to the other copy: planted"
-    b.failing.clear()
+    assert "keeps refusing the link" in b.report.error
+    b.refuses_links = False
     await pair.reach(WHOLE, a)
+    assert b.report.error == ""
 
 
 @on_pair
