@@ -29,6 +29,7 @@ from stackd.engine.state.model import Node
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeDescription
 from stackd.manager.dispatcher.dispatcher import Dispatcher
+from stackd.security.keys import Purpose
 from stackd.spec.stack import StackSpec
 from tests.support.builders.live_manager import LiveManager
 from tests.support.builders.spec import as_yaml, load
@@ -95,7 +96,9 @@ async def measure_size(size: int, *, is_shared: bool) -> Cost:
     async with LiveManager().running(node=False) as manager, asyncio.TaskGroup() as group:
         manager.node_works = False
         await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
-        dispatcher = Dispatcher(manager.view, manager.writer.submit, manager.key.open_blob, Duration(DAY))
+        dispatcher = Dispatcher(
+            manager.view, manager.writer.submit, manager.key.open_blob, manager.key.derive(Purpose.MIRROR), Duration(DAY)
+        )
         manager.writer.listen(dispatcher.notice)
         nodes = [AnsweringNode(number) for number in range(size)]
         background = [group.create_task(node.run()) for node in nodes]

@@ -35,7 +35,7 @@ class LeaderRole:
     """Starts the dispatcher and `controllers` each time this manager becomes the leader, and stops them when the term ends.
 
     `leader_address` returns the known leader's address, or "". `now` is this host's clock, used to detect clock skew on nodes.
-    `on_failure` is called with a controller's name when that controller fails.
+    `on_failure` is called with a controller's name when that controller fails. The secrets of mirrors derive from `mirror_key`.
     """
 
     def __init__(
@@ -43,6 +43,7 @@ class LeaderRole:
         writer: Writer,
         consensus: Consensus,
         open_blob: OpenBlob,
+        mirror_key: bytes,
         leader_address: Callable[[], str],
         heartbeat: Duration = HEARTBEAT,
         controllers: Sequence[Controller] = (),
@@ -54,6 +55,7 @@ class LeaderRole:
         self._writer = writer
         self._consensus = consensus
         self._open_blob = open_blob
+        self._mirror_key = mirror_key
         self._leader_address = leader_address
         self._heartbeat = heartbeat
         self.controllers = controllers
@@ -131,6 +133,7 @@ class LeaderRole:
             writer.view,
             writer.submit,
             self._open_blob,
+            self._mirror_key,
             self._heartbeat,
             self._now,
             writer.faults,

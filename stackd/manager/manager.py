@@ -177,6 +177,7 @@ class Manager:
             writer,
             members,
             key.open_blob,
+            key.derive(Purpose.MIRROR),
             lambda: self.managers.leader_address,
             heartbeat,
             controllers,

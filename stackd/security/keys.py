@@ -41,6 +41,8 @@ class Purpose(enum.StrEnum):
     """Purpose of the derived key that encrypts the CA's private keys and the join token secrets."""
     FILE_KEY = "file key"
     """Purpose of the derived key that encrypts the age private keys for SOPS files."""
+    MIRROR = "mirror"
+    """Purpose of the derived key from which the secret of each mirror is computed."""
     WRAP = "wrap"
     """Purpose of the derived key that encrypts (wraps) the other keys in a node's key file."""
 

@@ -90,6 +90,7 @@ from stackd.engine.admit.commands.volumes.backups import (
 from stackd.engine.admit.commands.volumes.checkpoints import report_checkpoint, skip_checkpoint
 from stackd.engine.admit.commands.volumes.copies import release_volume, remove_volume, report_volumes
 from stackd.engine.admit.commands.volumes.data_reports import admit_data_report
+from stackd.engine.admit.commands.volumes.mirrors import report_mirrors
 from stackd.engine.admit.inputs import (
     AddFileKey,
     AddRecoveryKey,
@@ -159,6 +160,7 @@ from stackd.engine.admit.inputs import (
     ReportFork,
     ReportHealingPlan,
     ReportManagers,
+    ReportMirrors,
     ReportMissingVolume,
     ReportNode,
     ReportNotifications,
@@ -235,6 +237,8 @@ def dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return release_volume(draft, dirty, given)
         case RemoveVolume():
             return remove_volume(draft, dirty, given)
+        case ReportMirrors():
+            return report_mirrors(draft, given)
         case ReportVolumes():
             return report_volumes(draft, dirty, given)
         case (

@@ -125,6 +125,11 @@ def forced_order(order: MirrorOrder, node_id: NodeId) -> MirrorOrder:
     return replace(_alone_on(order, node_id, compares_all=True), epoch=order.epoch + EPOCH_GAP)
 
 
+def retired_order(order: MirrorOrder) -> MirrorOrder:
+    """Return the last order of a mirror. It names no node, so each detaches its copy."""
+    return _advance(order, MirrorPhase.ALONE, primary=NodeId(""), secondary=NodeId(""), was_whole=False)
+
+
 def _pair(order: MirrorOrder, primary: CopyState | None, secondary: CopyState | None, wishes: Wishes) -> MirrorOrder:
     """Lead a mirror with one current copy to the point at which its nodes connect."""
     if _needs_other_pair(order, wishes):

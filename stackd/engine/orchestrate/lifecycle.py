@@ -59,6 +59,8 @@ from stackd.engine.slots.slots import (
 )
 from stackd.engine.slots.volumes.container_handover import is_away_from_data
 from stackd.engine.state.dirty import GLOBAL_MODES
+from stackd.engine.state.mirrors.members import mirror_of_task
+from stackd.engine.state.mirrors.tasks import is_deposed, stops_for_copy
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import Stranded, TaskState, is_terminal
 from stackd.engine.state.values import PAUSED, Availability, StartGate
@@ -191,6 +193,7 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
 def _stays_for_others(slots: SlotSet, task: Task, *, must_leave: bool) -> bool:
     """Record and return whether a task's eviction waits: for a migration, a missing member, its dependents or its database."""
     draft = slots.draft
+    must_leave = must_leave and not is_deposed(draft, task)  # without its data, it is of no use to anybody
     attempts = attempts_holding_eviction(draft, slots.service, task) if must_leave else []
     stays = bool(attempts or (must_leave and members_holding_eviction(draft, slots.service, task)))
     if must_leave and not stays and may_delay_eviction(draft, task):
@@ -285,7 +288,8 @@ def _replace(slots: SlotSet, slot: Slot, task: Task, reason: str, *, evicted: bo
     if task.gate is not None and task.gate.not_before > draft.now and not evicted:
         draft.wake(task.gate.not_before, service.id)  # it failed before its start time; still wait out the delay
         return
-    allowed = _may_replace(slots, slot, task)
+    # A copy of its volumes only interrupts a service, like a restore.
+    allowed = _may_replace(slots, slot, task) or (evicted and not task.iteration and stops_for_copy(draft, task))
     others = [other for other in slot.live if other.id != task.id]
     surviving = [other for other in others if not (slot.is_held(other) or is_terminal(draft.status_of(other.id).state))]
     slots.stop(task, reason)
@@ -368,7 +372,8 @@ def _make_successor(slots: SlotSet, slot: Slot, task: Task, reason: str) -> None
     draft, service = slots.draft, slots.service
     node = draft.nodes.get(task.node_id)
     drained = node is not None and node.availability is Availability.DRAIN
-    delay = 0 if drained else delay_after(draft, service, task)
+    follows_mirror = mirror_of_task(draft, task) is not None and bool(task_eviction_reason(draft, task))
+    delay = 0 if drained or follows_mirror else delay_after(draft, service, task)
     rollout = active_rollout(draft, service)
     uncounted = rollout is not None and task.rollout == rollout.generation and task.id not in rollout.failed
     successor = slots.create_task(

@@ -7,10 +7,9 @@ import shlex
 from stackd.base.ids import NodeId, TaskId
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.schedule.placement import PlacementFailure
-from stackd.engine.slots.slots import spec_of
 from stackd.engine.slots.volumes.data_guard import describe_later_images, later_images
 from stackd.engine.slots.volumes.locations import VolumeAffinity
-from stackd.engine.state.model import Task
+from stackd.engine.state.model import Service, Task
 from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.values import NodeState, Role
 from stackd.engine.state.values.data_identity import Candidacy, ImageBuild
@@ -27,29 +26,32 @@ from stackd.engine.state.volumes.restore_history import (
     undecided_volumes,
     unsurveyed_target,
 )
+from stackd.spec.stack import TaskSpec
 
 
-def blocked_by_data(
+def blocked_by_disputes(
     view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity], volumes: tuple[str, ...]
 ) -> dict[TaskId, PlacementFailure]:
-    """Return the tasks that might start on empty or older data in place of their own, or with too old an image, and why."""
-    blocked = {task.id: failure for task in tasks if (failure := _has_later_data(view, task))}
+    """Return the tasks whose data contradicts the cluster's record, or has a rival that may be newer."""
+    blocked = {}
     for name in volumes:
-        everywhere = _waits_for_target(view, name) or _waits_for_nodes(view, name)
         for task in tasks:
             node_id = affinities[task.id].copy.node_id if task.id in affinities else task.node_id
             if (copy := find_dispute(view, name, node_id)) is not None:
                 blocked[task.id] = _failure(VOLUME_UNDECIDED, f"{describe_dispute(copy)}; `stackd status` lists the choices")
-            elif everywhere is not None:
-                blocked.setdefault(task.id, everywhere)
-    if tasks and (failure := _waits_for_survey(view, tasks[0], volumes)):
-        return dict.fromkeys((task.id for task in tasks), failure) | blocked
     return blocked
 
 
-def _waits_for_survey(view: View, task: Task, volumes: tuple[str, ...]) -> PlacementFailure | None:
-    service = view.services.get(task.service_id)
-    if service is None or not (target := unsurveyed_target(view, service)):
+def why_data_may_be_elsewhere(view: View, service: Service, volumes: tuple[str, ...]) -> PlacementFailure | None:
+    """Return why a backup target or a node may have data in place of which a task would get empty or older volumes."""
+    for name in volumes:
+        if failure := _waits_for_target(view, name) or _waits_for_nodes(view, name):
+            return failure
+    return _waits_for_survey(view, service, volumes)
+
+
+def _waits_for_survey(view: View, service: Service, volumes: tuple[str, ...]) -> PlacementFailure | None:
+    if not (target := unsurveyed_target(view, service)):
         return None
     survey = survey_of(view, target)
     if survey is None or survey.at < service.created_at:
@@ -62,12 +64,11 @@ def _waits_for_survey(view: View, task: Task, volumes: tuple[str, ...]) -> Place
     )
 
 
-def _has_later_data(view: View, task: Task) -> PlacementFailure | None:
-    service = view.services.get(task.service_id)
-    record = view.data_writers.get(service.name) if service is not None else None
-    if service is None or record is None:
+def why_image_is_too_old(view: View, service: Service, spec: TaskSpec) -> PlacementFailure | None:
+    """Return a failure if a node has found that a later image has written to the data, and nobody has asked for this one."""
+    record = view.data_writers.get(service.name)
+    if record is None:
         return None
-    spec = spec_of(view, task.spec)
     if not record.has_overtaken(ImageBuild.of(spec.container)) or not (writes := later_images(view, service, spec)):
         return None
     return _failure(VOLUME_UNDECIDED, f"{describe_later_images(writes)}; `stackd status` lists the choices")

@@ -22,22 +22,22 @@ from stackd.engine.schedule.group_order import TaskGroups, most_constrained_firs
 from stackd.engine.schedule.home_nodes import pinned_to_home_nodes
 from stackd.engine.schedule.host_groups import HostGroups
 from stackd.engine.schedule.member_addresses import with_member_addresses
+from stackd.engine.schedule.mirror_gate import with_mirror_affinities
 from stackd.engine.schedule.network_drivers import network_drivers
 from stackd.engine.schedule.node_set import NodeSet, reusable_resources
 from stackd.engine.schedule.path_ranks import rank_by_paths
 from stackd.engine.schedule.placement import PlacementFailure, TaskGroup, place
 from stackd.engine.schedule.restore_gate import hold_for_restores
 from stackd.engine.schedule.shared_network import beside_network_users, find_network_owners
-from stackd.engine.schedule.silent_hosts import blocked_by_silent_hosts
+from stackd.engine.schedule.start_conditions import PendingTasks, blocked_tasks
 from stackd.engine.schedule.stop_first_fallback import fall_back_to_stop_first
 from stackd.engine.schedule.volume_affinity import (
-    blocked_by_volumes,
     explain_affinity,
     pinned_to_volume_node,
     release_lost_volumes,
     volume_affinities,
 )
-from stackd.engine.schedule.writer_gate import blocked_by_lost_writers, hold_second_databases
+from stackd.engine.schedule.writer_gate import hold_second_databases
 from stackd.engine.slots.slot_set import task_name
 from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes.data_guard import nodes_with_later_data
@@ -125,11 +125,9 @@ def _assign_group(
     for volumes, batch in _by_data(draft, service, spec, _batches(draft, service_id, tasks)):
         missing = tuple(name for name in volumes if is_missing(draft, name))
         discounts = {task.id: found for task in batch if (found := reusable_resources(draft, service, task)) is not None}
-        affinities = volume_affinities(draft, service, batch, volumes)
-        blocked = blocked_by_silent_hosts(draft, service, batch) | blocked_by_volumes(draft, batch, affinities, volumes)
-        blocked |= blocked_by_lost_writers(draft, service, batch)
+        affinities = with_mirror_affinities(draft, spec, batch, volume_affinities(draft, service, batch, volumes))
         containers = ContainerAffinities(draft, service, batch, affinities)
-        blocked = containers.blocked | blocked
+        blocked = blocked_tasks(PendingTasks(draft, service, spec, batch, volumes, affinities, containers))
         pinned = [pinned_to_volume_node(task, affinities.get(task.id)) for task in batch if task.id not in blocked]
         pinned = [containers.pinned(task) for task in pinned]
         narrowed, pinned = beside_network_users(draft, service, spec, pinned)

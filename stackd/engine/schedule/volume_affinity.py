@@ -8,16 +8,13 @@ from dataclasses import replace
 import msgspec
 
 from stackd.base.ids import NodeId, ServiceId, TaskId
-from stackd.engine.schedule.data_gate import (
-    blocked_by_data,
-)
 from stackd.engine.schedule.placement import PlacementFailure
 from stackd.engine.slots.slots import is_down, is_live, spec_of
 from stackd.engine.slots.volumes.locations import VolumeAffinity, release_lost_copies, unavailable_reason, volume_affinity_of
 from stackd.engine.state.dirty import GLOBAL_MODES, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.model import Service, Task
-from stackd.engine.state.services.task_waits import VOLUME_UNCHECKED, VOLUME_UNDECIDED
+from stackd.engine.state.services.task_waits import MIRROR_BUSY, MIRROR_UNAVAILABLE, VOLUME_UNCHECKED, VOLUME_UNDECIDED
 from stackd.engine.state.status import Volume
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import NodeState
@@ -76,13 +73,13 @@ def volume_affinities(
     return affinities
 
 
-def blocked_by_volumes(
-    view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity], volumes: tuple[str, ...]
+def blocked_by_volume_nodes(
+    view: View, tasks: list[Task], affinities: dict[TaskId, VolumeAffinity]
 ) -> dict[TaskId, PlacementFailure]:
     """Return the tasks that cannot run on the node that stores their volumes, regardless of its capacity, each with the reason.
 
     Either the volumes are on different nodes, or the replica's previous task is still stopping there. The latter happens if a
-    node that was presumed lost comes back. Or it is uncertain which data the task should get (`data_gate`).
+    node that was presumed lost comes back.
     """
     blocked = {}
     for task in tasks:
@@ -91,7 +88,7 @@ def blocked_by_volumes(
             blocked[task.id] = VOLUMES_SPLIT
         elif affinity is not None and task.desired > TaskState.READY and is_in_use(view, task, affinity.copy.node_id):
             blocked[task.id] = IN_USE
-    return blocked | blocked_by_data(view, tasks, affinities, volumes)
+    return blocked
 
 
 def is_in_use(view: View, task: Task, node_id: NodeId) -> bool:
@@ -108,7 +105,7 @@ def explain_affinity(draft: Draft, affinity: VolumeAffinity | None, failure: Pla
     """Extend a scheduling failure's message with the node that stores the task's volumes, and with the commands that would let
     the task start.
     """
-    if affinity is None or failure.code in (VOLUME_UNDECIDED, VOLUME_UNCHECKED):
+    if affinity is None or failure.code in (VOLUME_UNDECIDED, VOLUME_UNCHECKED, MIRROR_BUSY, MIRROR_UNAVAILABLE):
         return failure
     copy, where = affinity.copy, _node_of(draft, affinity.copy)
     if (other := affinity.other) is not None:

@@ -16,6 +16,7 @@ from stackd.engine.slots.lost_writers import open_database
 from stackd.engine.slots.restart_policy import may_restart
 from stackd.engine.state.dirty import GLOBAL_MODES, Scope, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.mirrors.tasks import is_deposed, mirror_eviction_reason
 from stackd.engine.state.model import Node, Service, SpecRow, Task
 from stackd.engine.state.nodes.constraints import matches
 from stackd.engine.state.status import NodeStatus
@@ -164,9 +165,13 @@ def has_completed(view: View, task: Task) -> bool:
 
 
 def is_lost(view: View, task: Task) -> bool:
-    """Return True if the task's node is down or removed, and the engine no longer waits for the task to stop."""
+    """Return True if the task's node is down or removed or has lost its mirror, and the engine no longer waits for the task
+    to stop.
+    """
     if not task.node_id:
         return False
+    if is_deposed(view, task) and not spec_of(view, task.spec).fence:
+        return True
     status = view.node_statuses.get(task.node_id)
     if status is None:
         return True
@@ -244,13 +249,15 @@ def task_eviction_reason(view: View, task: Task) -> str:
     """Return the reason why a task must leave its node, or "" if it may stay (semantics 14).
 
     All tasks leave a down, drained or removed node. On an active node, a task also leaves if the node cannot start it, no
-    longer satisfies its constraints, or no longer has enough resources.
+    longer satisfies its constraints, or no longer has enough resources. A task's mirror can need it to stop on any node.
     """
     if not task.node_id:
         return ""
     if reason := node_eviction_reason(view, task.node_id):
         status = view.node_statuses.get(task.node_id)
         return "" if status is not None and _may_still_run(view, status, task) else reason
+    if reason := mirror_eviction_reason(view, task):
+        return reason
     if is_paused(view, task.node_id):
         return ""
     if (condition := node_condition(view, task.node_id)) and task.slot and view.status_of(task.id).state < TaskState.RUNNING:

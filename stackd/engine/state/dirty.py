@@ -65,6 +65,9 @@ PREVIEWS = ServiceId("@previews")
 PATHS = ServiceId("@paths")
 """Pseudo service ID for the blocked paths between nodes: scheduling it for reconciliation judges them again."""
 
+MIRRORS = ServiceId("@mirrors")
+"""Pseudo service ID for the mirrors: scheduling it for reconciliation reviews them all."""
+
 _STABILITY_SUFFIX = "~"
 
 

@@ -31,6 +31,7 @@ from stackd.engine.slots.volumes.container_handover import copy_source_of, held_
 from stackd.engine.slots.volumes.hostnames import lasting_hostname
 from stackd.engine.slots.volumes.watched_data import watched_data
 from stackd.engine.state.images.image_pins import command_to_leave_build
+from stackd.engine.state.mirrors.tasks import mirrored_volumes
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.networks.properties import PREDEFINED
 from stackd.engine.state.routes.listening import AwaitedPorts
@@ -340,6 +341,7 @@ class NodeAssignments:
             hostname=lasting_hostname(self._view, service, task) if service else "",
             new_folders=self._new_folders(service, task),
             unpin_command=command_to_leave_build(self._view, service, row.spec) if service and row else "",
+            mirrored_volumes=mirrored_volumes(self._view, task),
             checks_host=checks_host,
             checks_program=checks_program,
             stops_before=tuple(f"{service.stack}_{name}" for name in service.settings.stops_before) if service else (),

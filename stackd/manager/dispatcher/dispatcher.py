@@ -34,6 +34,7 @@ from stackd.engine.slots.releases.grace_periods import lengthens_period
 from stackd.engine.slots.routes.request_draining import dependent_finishers
 from stackd.engine.slots.slots import is_live, is_shutting_down
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Service, Task
+from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.nodes.addresses import address_of
 from stackd.engine.state.routes.lookups import ingress_ports
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
@@ -54,6 +55,7 @@ from stackd.manager.dispatcher.container_changes import ContainerChanges
 from stackd.manager.dispatcher.copied_settings import CopiedSettings
 from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from stackd.manager.dispatcher.liveness import Liveness
+from stackd.manager.dispatcher.mirrors import NodeMirrors
 from stackd.manager.dispatcher.node_config import manager_addresses, node_config
 from stackd.manager.dispatcher.outbox import Outbox
 from stackd.manager.dispatcher.outdated_session import OutdatedSession
@@ -101,6 +103,7 @@ class Dispatcher:
         view: View,
         submit: Submit,
         open_blob: OpenBlob,
+        mirror_key: bytes,
         heartbeat: Duration = HEARTBEAT,
         now: Now | None = None,
         faults: FaultLog | None = None,
@@ -113,6 +116,7 @@ class Dispatcher:
         self._submit_to_writer = submit
         self._pauses = Pauses(heartbeat / SECOND)
         self._open_blob = open_blob
+        self._mirror_key = mirror_key
         self._heartbeat = heartbeat
         self._now = now
         self._grace_seconds = GRACE_HEARTBEATS * heartbeat / SECOND
@@ -264,6 +268,7 @@ class Dispatcher:
         for task in self._copied_settings.notice(changes):
             self._touch(task.node_id, task.id)
         self._touch_containers(changes)
+        self._touch_mirrors(changes)
         self._touch_finishers(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
         self._touch_stopping(row for row in changes.puts if isinstance(row, Service))
         self._touch_extended(row.id for row in changes.puts if isinstance(row, Task | TaskStatus))
@@ -298,6 +303,20 @@ class Dispatcher:
             self._touch(task.node_id, task.id)
         for session in filter(None, map(self._sessions.get, outdated.nodes)):
             session.touch_containers()
+
+    def _touch_mirrors(self, changes: Changes) -> None:
+        """Flag the nodes of the changed mirrors. A node's status has the address that its peers need."""
+        is_deleted = any(table == "mirrors" for table, _ in changes.deletes)
+        if not self._view.mirrors and not is_deleted:
+            return
+        nodes = set(self._sessions) if is_deleted else set()
+        for row in changes.puts:
+            if isinstance(row, Mirror):
+                nodes.update(self._sessions)  # the former nodes of a mirror are no longer in its record
+            elif isinstance(row, NodeStatus):
+                nodes.update(node for mirror in self._view.mirrors.values() if row.id in mirror.nodes for node in mirror.nodes)
+        for session in filter(None, map(self._sessions.get, nodes)):
+            session.touch_mirrors()
 
     def _touch_finishers(self, changed: Iterable[TaskId]) -> None:
         """Flag the stopping tasks that may finish their requests only while one of the `changed` tasks runs."""
@@ -451,12 +470,13 @@ class Dispatcher:
             confirmed=lambda: self.drainer.acknowledged(node_id),
         )
         routing = NodeRouting(node_id, networks, self._mesh_ports, self._routes, self._faults, events)
+        mirrors = NodeMirrors(self._view, node_id, self._mirror_key, self._submit)
         if not is_supported(hello.version):
             reports = NodeReports(hello, address, self._submit, self._now, lambda _: None)  # no feed is ever enabled
-            return OutdatedSession(stream, outbox, assignments, routing, reports, self._grace_seconds)
+            return OutdatedSession(stream, outbox, assignments, routing, reports, mirrors, self._grace_seconds)
         routing.apply_description(hello.description)
         reports = NodeReports(hello, address, self._submit, self._now, routing.apply_description)
-        return AgentSession(stream, outbox, assignments, routing, reports, self._grace_seconds)
+        return AgentSession(stream, outbox, assignments, routing, reports, mirrors, self._grace_seconds)
 
     def _welcome(self, node_id: NodeId) -> Welcome:
         cluster = self._view.cluster

@@ -14,7 +14,7 @@ MIB = 1 << 20
 SMALLEST_MIRROR = 128 * MIB
 """A smaller filesystem would consist largely of its journal."""
 
-LARGEST_MIRROR = 4 << 40
+LARGEST_MIRROR = 2 << 40
 """Both copies are written in full at their creation, and compared in full after a reboot."""
 
 
@@ -22,7 +22,7 @@ def mirror_size(text: str) -> int:
     """Parse a mirror's size, and round it up to whole mebibytes."""
     size = shorthand.byte_size(text)
     if not SMALLEST_MIRROR <= size <= LARGEST_MIRROR:
-        message = f'a mirror has between 128MiB and 4TiB, not "{text}"'
+        message = f'a mirror has between 128MiB and 2TiB, not "{text}"'
         raise StackdError("spec.size.bad", message, hint="give the room that the volumes need, with a unit, such as 20GiB")
     return -(-size // MIB) * MIB
 

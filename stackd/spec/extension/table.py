@@ -126,7 +126,7 @@ EXTENSION_KEYS = (
         MIRROR_SIZE,
         "Keeps the service's named volumes on two nodes, so that it survives the loss of one without losing a confirmed write."
         " The value is the room that both nodes reserve for these volumes together, such as `20GiB`. It can be from `128MiB`"
-        " to `4TiB`, and can only grow.",
+        " to `2TiB`, and can only grow.",
         Stored("mirror_bytes"),
         default_text="no mirror",
     ),

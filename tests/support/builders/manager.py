@@ -98,7 +98,7 @@ class DispatcherHarness:
         self.live_hosts: set[str] = set()
         self.dispatcher: Dispatcher | None = None
         self.write(*rows)
-        self.dispatcher = Dispatcher(self.store.view, self.submit, unseal, probe=self._probe)
+        self.dispatcher = Dispatcher(self.store.view, self.submit, unseal, b"key", probe=self._probe)
 
     async def _probe(self, address: str) -> bool:
         return address in self.live_hosts

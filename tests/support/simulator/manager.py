@@ -23,7 +23,7 @@ from stackd.manager.dispatcher.session import AgentSession
 from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.jobs.scheduler import JobScheduler
 from stackd.manager.leader import LeaderRole
-from stackd.security.keys import RootKey
+from stackd.security.keys import Purpose, RootKey
 from tests.support.raft.ensemble import Ensemble, EnsembleMember
 from tests.support.simulator.loop import VirtualClock
 from tests.support.simulator.wire import Wire
@@ -90,7 +90,14 @@ class SimulatedManager:
 
         writer = Writer(store, member, self.clock, self._rng, decide=decide, follows=follows, strict=True)
         controllers = (CanaryJudge(writer).controller, JobScheduler(writer).controller, *self.controllers(writer, self.clock))
-        role = LeaderRole(writer, member, self._key.open_blob, lambda: member.known_leader, controllers=controllers)
+        role = LeaderRole(
+            writer,
+            member,
+            self._key.open_blob,
+            self._key.derive(Purpose.MIRROR),
+            lambda: member.known_leader,
+            controllers=controllers,
+        )
         writer.listen(lambda changes: on_applied(store.view, changes))
         self._member, self._writer, self._role = member, writer, role
         try:

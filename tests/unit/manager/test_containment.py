@@ -210,7 +210,7 @@ def test_state_change_listener_that_raises_does_not_stop_the_manager_or_later_li
 
 def test_dispatcher_that_misses_a_raft_entry_is_rebuilt(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(manager: LiveManager) -> None:
-        role = LeaderRole(manager.writer, manager.consensus, unseal, str)
+        role = LeaderRole(manager.writer, manager.consensus, unseal, b"key", str)
         running = asyncio.create_task(role.run())
         await asyncio.sleep(0.1)
         former = role.dispatcher
@@ -268,7 +268,7 @@ def test_repeated_internal_error_is_counted_each_time_logged_once_and_expires(ca
 def test_exception_in_a_network_update_keeps_the_agent_session_and_is_retried(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main() -> None:
         harness, faults = DispatcherHarness(), FaultLog()
-        harness.dispatcher = Dispatcher(harness.store.view, harness.submit, unseal, faults=faults)
+        harness.dispatcher = Dispatcher(harness.store.view, harness.submit, unseal, b"key", faults=faults)
         agent, manager = memory_pair()
         serving = asyncio.create_task(harness.dispatcher.serve(manager))
         with monkeypatch.context() as patch:

@@ -48,7 +48,7 @@ def scenario(story: Callable[[Manager], Awaitable[None]], *controllers: Controll
         await here.start()
         await there.start()
         writer = Writer(Store(), here, VirtualClock(), random.Random(1))
-        role = LeaderRole(writer, here, unseal, lambda: here.known_leader, controllers=controllers)
+        role = LeaderRole(writer, here, unseal, b"key", lambda: here.known_leader, controllers=controllers)
         async with asyncio.TaskGroup() as group:
             parts = [group.create_task(writer.run()), group.create_task(role.run())]
             ensemble.depose("here")

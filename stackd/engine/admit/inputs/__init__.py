@@ -20,6 +20,7 @@ from stackd.engine.admit.inputs.data_identity import *
 from stackd.engine.admit.inputs.data_operations import *
 from stackd.engine.admit.inputs.images import *
 from stackd.engine.admit.inputs.keys import *
+from stackd.engine.admit.inputs.mirrors import *
 from stackd.engine.admit.inputs.nodes import *
 from stackd.engine.admit.inputs.objects import *
 from stackd.engine.admit.inputs.promotion import *

@@ -40,6 +40,7 @@ from stackd.engine.admit.inputs.data_identity import (
 from stackd.engine.admit.inputs.data_operations import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
 from stackd.engine.admit.inputs.images import SetImages, SetLogin
 from stackd.engine.admit.inputs.keys import AddFileKey, ChangeEnvironmentKey
+from stackd.engine.admit.inputs.mirrors import ReportMirrors
 from stackd.engine.admit.inputs.nodes import (
     AdmitNode,
     LeaveCluster,
@@ -190,6 +191,7 @@ Input = (
     | ReleaseVolume
     | RemoveVolume
     | ReportVolumes
+    | ReportMirrors
     | DataReport
     | RestoreInput
     | SetBackupTarget
@@ -228,6 +230,7 @@ OBSERVATIONS = (
     FullPass,
     RaiseLevel,
     ReportVolumes,
+    ReportMirrors,
     ReportCopies,
     ReportSurvey,
     ReportFork,

@@ -8,6 +8,7 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
+from stackd.engine.state.volumes.slot_volumes import task_volumes
 from stackd.spec.stack import TaskSpec
 
 
@@ -44,6 +45,12 @@ def services_mounting(view: View, volumes: Collection[str]) -> list[Service]:
 
 def members_of(view: View, mirror: Mirror) -> list[Service]:
     return [] if mirror.is_retired else services_mounting(view, mirror.names)
+
+
+def tasks_on_primary(view: View, mirror: Mirror) -> list[Task]:
+    """Return the stored tasks of a mirror's primary that mount one of its volumes, in any state."""
+    names = set(mirror.names)
+    return [task for task in view.tasks_of_node(mirror.order.primary) if not names.isdisjoint(task_volumes(view, task))]
 
 
 def describe_mirror(mirror: Mirror) -> str:

@@ -7,7 +7,7 @@ from typing import ClassVar
 from stackd.base.ids import NodeId
 from stackd.base.records import Record
 from stackd.base.time import Instant
-from stackd.engine.state.values.mirrors import IncomingVolume, MirrorOrder, MirrorReport
+from stackd.engine.state.values.mirrors import IncomingVolume, MirrorOrder, MirrorPhase, MirrorReport
 
 
 class Mirror(Record, tag="mirror"):
@@ -34,16 +34,29 @@ class Mirror(Record, tag="mirror"):
     """That is due to its creation, a switch or a new size, and not to a failure."""
     is_disputed: bool = False
     """The record may be older than what the nodes have stored, so they get no order."""
-    is_retired: bool = False
-    """Its volumes have left it, or were given up. The record remains as long as a node has a copy."""
+    unheard: tuple[NodeId, ...] = ()
+    """The nodes that haven't reported since the dispute began."""
     discarded: tuple[NodeId, ...] = ()
     """The nodes that should delete their copies."""
     moves_to: NodeId = NodeId("")
     """The node that a user has chosen as the primary, until it is."""
+    is_switching: bool = False
+    """The tasks must leave the primary, so that the other node can take over."""
+    paired_at: Instant = Instant(0)
+    """The time at which the secondary got that role."""
 
     @property
     def key(self) -> str:
         return self.id
+
+    @property
+    def is_retired(self) -> bool:
+        """Return True if its volumes have left it, or were given up. The record remains as long as a node has a copy."""
+        return not self.order.primary
+
+    @property
+    def is_whole(self) -> bool:
+        return self.order.phase in (MirrorPhase.WHOLE, MirrorPhase.HANDING_OVER)
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -58,3 +71,8 @@ class Mirror(Record, tag="mirror"):
     def report_of(self, node_id: NodeId) -> MirrorReport | None:
         """Return a node's last report, which may answer an earlier order."""
         return next((report for report in self.reports if report.node_id == node_id), None)
+
+    def answer_of(self, node_id: NodeId) -> MirrorReport | None:
+        """Return a node's report if it answers the present order."""
+        report = self.report_of(node_id)
+        return report if report is not None and report.order.epoch == self.order.epoch else None

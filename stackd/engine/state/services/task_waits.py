@@ -31,7 +31,13 @@ NODE_AWAITED = "schedule.node_awaited"
 DAEMON_SILENT = "schedule.daemon_silent"
 """Reason code of a task that would be cut off from a live host whose daemon is stopped or hangs."""
 
-EXCUSED = (DAEMON_SILENT, VOLUME_UNDECIDED, VOLUME_UNCHECKED, NODE_AWAITED)
+MIRROR_BUSY = "schedule.mirror_busy"
+"""Reason code of a task whose mirror is being created, filled, checked or switched over."""
+
+MIRROR_UNAVAILABLE = "schedule.mirror_unavailable"
+"""Reason code of a task whose mirror can't be created, or has no copy that may serve."""
+
+EXCUSED = (DAEMON_SILENT, VOLUME_UNDECIDED, VOLUME_UNCHECKED, NODE_AWAITED, MIRROR_BUSY)
 
 
 def has_excused_wait(view: View, service: Service) -> bool:
