@@ -6,12 +6,12 @@ import asyncio
 import hmac
 from collections.abc import Iterator
 
-from stackd.api.agent.mirrors import MirrorAssignments
+from stackd.api.agent.mirrors import MirrorAssignments, MirrorReports
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ReportMirrors
 from stackd.engine.state.model.mirrors import Mirror
-from stackd.engine.state.values.mirrors import MirrorAssignment, MirrorPhase, MirrorReport
+from stackd.engine.state.values.mirrors import MirrorAssignment, MirrorPhase
 from stackd.engine.state.view import View
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.dispatcher.reports import OVERLOAD_SECONDS
@@ -67,7 +67,7 @@ class NodeMirrors:
         self._key = key
         self._submit = submit
         self._sent: tuple[MirrorAssignment, ...] | None = None
-        self._reports: tuple[MirrorReport, ...] | None = None
+        self._latest: MirrorReports | None = None
         self._has_news = asyncio.Event()
 
     def changes(self) -> Iterator[MirrorAssignments]:
@@ -82,8 +82,8 @@ class NodeMirrors:
             self._sent = assignments
             yield MirrorAssignments(mirrors=assignments)
 
-    def on_reports(self, reports: tuple[MirrorReport, ...]) -> None:
-        self._reports = reports
+    def on_reports(self, message: MirrorReports) -> None:
+        self._latest = message
         self._has_news.set()
 
     async def run(self) -> None:
@@ -91,10 +91,11 @@ class NodeMirrors:
         while True:
             await self._has_news.wait()
             self._has_news.clear()
-            if self._reports is None or not (self._reports or self._view.mirrors):
+            latest = self._latest
+            if latest is None or not (latest.reports or self._view.mirrors):
                 continue
             try:
-                await self._submit(ReportMirrors(node_id=self._node_id, reports=self._reports))
+                await self._submit(ReportMirrors(node_id=self._node_id, reports=latest.reports, unknown=latest.unknown))
             except Unavailable:
                 await asyncio.sleep(OVERLOAD_SECONDS)
                 self._has_news.set()

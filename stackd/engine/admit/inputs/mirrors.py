@@ -12,3 +12,5 @@ class ReportMirrors(Record):
 
     node_id: NodeId
     reports: tuple[MirrorReport, ...]
+    unknown: tuple[str, ...] = ()
+    """The mirrors of which it has files, but can't say more yet."""

@@ -113,7 +113,7 @@ def test_the_old_primary_returns_as_the_second_copy_and_its_late_report_disputes
     cluster.lose(1)
     cluster.until(lambda: cluster.serving_nodes() == ["node2"])
     cluster.join(1)
-    cluster.submit(ReportCopies(node_id="node1", found=(FoundCopy(name="data", state=DiskState.MARKED, mark=copy.identity),)))
+    cluster.submit(ReportCopies(node_id="node1", found=(FoundCopy(name="data", state=DiskState.FILLED, mark=copy.identity),)))
     cluster.until_whole()
     assert cluster.pair() == (2, 1)
     assert [one.node_id for one in cluster.view.copies_of("data") if one.holders] == ["node2"]

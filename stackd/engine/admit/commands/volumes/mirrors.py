@@ -25,7 +25,8 @@ def report_mirrors(draft: Draft, given: ReportMirrors) -> Applied:
         elif not mirror.is_disputed and report.order.epoch >= mirror.order.epoch and report.order != mirror.order:
             dispute(draft, mirror, "a node has a later order than the cluster's record")
     for mirror in list(draft.mirrors.values()):
-        draft.put(_with_report(mirror, given.node_id, reports.get(mirror.id)))
+        if mirror.id not in given.unknown:
+            draft.put(_with_report(mirror, given.node_id, reports.get(mirror.id)))
     return Applied(changed=draft.savepoint() != before)
 
 
