@@ -16,6 +16,7 @@ from stackd.base.records import Record
 from stackd.spec.canary_conflicts import canary_conflicts
 from stackd.spec.compose.keys import MAC_ADDRESS
 from stackd.spec.deploy import JOB_MODES
+from stackd.spec.extension.mirror import SIZE_RULE, is_mirror_size
 from stackd.spec.nodes import shortened
 from stackd.spec.plain.table import PLAIN_KEYS
 from stackd.spec.ready import ready_path
@@ -121,6 +122,8 @@ def invalid_in_service(spec: TaskSpec, settings: ServiceSettings) -> Iterator[In
         yield InvalidValue(RANGE, TIMEOUT_RULE)
     for conflict in canary_conflicts(spec, settings.mode) if settings.canary is not None else ():
         yield InvalidValue("spec.canary.conflict", f"a canary is not possible: {conflict.reason}")
+    if settings.mirror_bytes and not is_mirror_size(settings.mirror_bytes):
+        yield InvalidValue(RANGE, f"{SIZE_RULE}, in whole mebibytes")
     if settings.run is not None and settings.mode not in JOB_MODES:
         yield InvalidValue("spec.deploy.mode", "only a job can run on a schedule or by hand")
     if settings.run is not None and settings.run.schedule:

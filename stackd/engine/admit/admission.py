@@ -22,6 +22,7 @@ from stackd.engine.admit.inputs import (
     Reply,
 )
 from stackd.engine.admit.policy.effects import with_checked_effects
+from stackd.engine.admit.policy.mirrors import with_checked_mirrors
 from stackd.engine.admit.policy.validation import validate
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.admit.unchanged_stacks import effective_deployment
@@ -65,8 +66,11 @@ def _deploy_with_cluster_file(draft: Draft, dirty: Dirty, given: DeployCommit, c
 
 
 def _apply_with_checks(draft: Draft, dirty: Dirty, given: Input) -> Applied:
-    def checked() -> Applied:
+    def authorized() -> Applied:
         return with_checked_effects(draft, given, lambda: dispatch(draft, dirty, given))
+
+    def checked() -> Applied:
+        return with_checked_mirrors(draft, given, authorized)
 
     return with_default_executors(draft, dirty, given, checked)
 

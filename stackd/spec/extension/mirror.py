@@ -18,11 +18,18 @@ LARGEST_MIRROR = 2 << 40
 """Both copies are written in full at their creation, and compared in full after a reboot."""
 
 
+SIZE_RULE = "a mirror has between 128MiB and 2TiB"
+
+
+def is_mirror_size(size: int) -> bool:
+    return SMALLEST_MIRROR <= size <= LARGEST_MIRROR and not size % MIB
+
+
 def mirror_size(text: str) -> int:
     """Parse a mirror's size, and round it up to whole mebibytes."""
     size = shorthand.byte_size(text)
     if not SMALLEST_MIRROR <= size <= LARGEST_MIRROR:
-        message = f'a mirror has between 128MiB and 2TiB, not "{text}"'
+        message = f'{SIZE_RULE}, not "{text}"'
         raise StackdError("spec.size.bad", message, hint="give the room that the volumes need, with a unit, such as 20GiB")
     return -(-size // MIB) * MIB
 

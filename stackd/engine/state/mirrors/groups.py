@@ -40,13 +40,17 @@ def has_mirrors(view: View) -> bool:
     return bool(view.mirrors) or bool(view.services_with_mirror_key())
 
 
-def volume_groups(view: View) -> list[VolumeGroup]:
-    """Return a group for each mirror that isn't retired, and for each that the services ask for."""
+def volume_groups(view: View, *, as_submitted: bool = False) -> list[VolumeGroup]:
+    """Return a group for each mirror that isn't retired, and for each that the services ask for.
+
+    With `as_submitted`, the services have their newest versions, even if those are still queued.
+    """
     if not has_mirrors(view):
         return []
-    links = _Links(view)
+    services = [service.submitted if as_submitted else service for service in view.services.values()]
+    links = _Links(view, services)
     seeds = [name for mirror in view.mirrors.values() if not mirror.is_retired for name in mirror.names]
-    seeds += [name for service in view.services_with_mirror_key() for name in links.own_volumes(service)]
+    seeds += [name for service in services if service.settings.mirror_bytes for name in links.own_volumes(service)]
     groups: list[VolumeGroup] = []
     for name in sorted(seeds):
         if not any(name in group.volumes for group in groups):
@@ -57,11 +61,11 @@ def volume_groups(view: View) -> list[VolumeGroup]:
 class _Links:
     """The volumes of each lasting service, and the services of each volume."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, services: list[Service]) -> None:
         self._view = view
         self._users: dict[str, list[Service]] = {}
         self._own: dict[str, list[str]] = {}
-        for service in view.services.values():
+        for service in services:
             stored = view.specs.get(service.spec)
             if stored is None or service.removing or service.one_off is not None:
                 continue

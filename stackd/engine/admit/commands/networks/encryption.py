@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.mirrors.members import describe_mirror
 from stackd.engine.state.model import Cluster
 from stackd.engine.state.networks.encryption import (
     REQUIREMENTS_HINT,
@@ -26,13 +27,16 @@ _EVENTS = {
 
 
 def with_encryption(view: View, cluster: Cluster, wanted: bool | None) -> Cluster:
-    """Return the cluster record with the requested setting. Raises Refusal if a node can't encrypt."""
+    """Return the cluster record with the requested setting. Raises Refusal if a node can't encrypt, or a mirror needs it."""
     if wanted is None:
         return cluster
     if wanted and not cluster.encrypts_traffic:
         for status, obstacle in encryption_obstacles(view):
             message = f"cannot encrypt the traffic of node {status.description.hostname}: {obstacle}"
             raise Refusal("cluster.encryption.unsupported", message, REQUIREMENTS_HINT)
+    if not wanted and (mirror := next((one for one in view.mirrors.values() if not one.is_retired), None)) is not None:
+        message = f"cannot turn the encryption off: {describe_mirror(mirror)} sends its writes through the tunnel"
+        raise Refusal("cluster.encryption.needed", message, "end the mirrors first; `stackd volume ls` lists them")
     return replace(cluster, encrypts_traffic=wanted)
 
 
