@@ -37,6 +37,7 @@ from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.dispatcher.dispatcher import HEARTBEAT, ProbeHost
 from stackd.manager.dispatcher.image_prefetch import ImagePrefetcher
 from stackd.manager.dispatcher.session import AgentSession
+from stackd.manager.dispatcher.standby_images import StandbyImages
 from stackd.manager.images.registry_logins import login_for
 from stackd.manager.images.retention import ImageRetention
 from stackd.manager.ingress.acme_orders import AcmeOrders
@@ -115,6 +116,7 @@ class Manager:
             entropy,
             meter=meter,
             cluster_id=deps.cluster_id,
+            recoveries=lambda: members.epoch,
             follows=lambda: self.managers.is_follower,
         )
         self.paths = PathInspector(self._view, self._session)
@@ -168,6 +170,7 @@ class Manager:
             AutoRestorer(writer, backups).controller,
             ClusterBackupScheduler(writer, states, backups, clock).controller,
             ImagePrefetcher(writer, self._session).controller,
+            StandbyImages(writer, self._session).controller,
             KeptLayers(writer, self._session).controller,
             ImageRetention(writer, self._retain_images).controller,
             *((self.usage.controller,) if polls_usage else ()),

@@ -127,7 +127,10 @@ class QueryHandlers:
     @PREFETCH.handler
     async def prefetch(self, request: PrefetchRequest) -> PrefetchResponse:
         try:
-            await self._executor.images.prefetch(ContainerSpec(image=request.image, platform=request.platform))
+            if request.pushed is not None:
+                await self._executor.images.load_pushed(request.pushed)
+            else:
+                await self._executor.images.prefetch(ContainerSpec(image=request.image, platform=request.platform))
         except (StackdError, OSError) as error:
             return PrefetchResponse(error=str(error))
         return PrefetchResponse()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from stackd.api.agent.query import QueryRequest, QueryResponse
 from stackd.base.ids import TaskId
 from stackd.base.records import Pairs, Record
+from stackd.engine.state.values import PushedImage
 
 COLLECTS_IMAGES_FEATURE = "collects-images"
 """Node feature: the agent understands `RetainedImages`."""
@@ -23,6 +24,8 @@ class PrefetchRequest(QueryRequest, tag="pull-image"):
 
     image: str
     platform: str = ""
+    pushed: PushedImage | None = None
+    """The image, if it comes from the managers and not from a registry."""
 
 
 class PrefetchResponse(QueryResponse, tag="image-pulled"):

@@ -155,6 +155,8 @@ class MovedView(View, frozen=True, kw_only=True):
     volumes: tuple[str, ...]
     source: str
     node: str
+    is_mirrored: bool = False
+    """They are in a mirror, so `source` has its second copy, and no unused one."""
 
 
 class MoveProgress(Message, frozen=True, kw_only=True):

@@ -54,7 +54,7 @@ def review_contents(draft: Draft, mirror: Mirror, group: VolumeGroup) -> None:
     if _is_unwanted(draft, group):
         mirror = replace(mirror, incoming=(), outgoing=mirror.volumes)
     else:
-        size_bytes = max(mirror.size_bytes, group.wanted_bytes)
+        size_bytes = max(mirror.order.size_bytes, group.wanted_bytes)
         mirror = replace(mirror, size_bytes=size_bytes, incoming=_incoming(draft, mirror, group), outgoing=())
     if not mirror.names:
         retire(draft, draft.mirrors.get(mirror.id) or mirror, "no volume has moved into it", deletes_copies=True)
@@ -67,6 +67,23 @@ def review_contents(draft: Draft, mirror: Mirror, group: VolumeGroup) -> None:
         retire(draft, mirror, f"its volumes are plain ones on {node_argument(draft, report.node_id)}", deletes_copies=True)
     else:
         _record_arrivals(draft, mirror, report)
+
+
+def forget_volume(draft: Draft, name: str, node_id: NodeId) -> None:
+    """Take a volume that a node has deleted out of its mirror. The mirror goes with its last volume."""
+    mirror = draft.mirror_of(name)
+    if mirror is None or mirror.is_disputed:
+        return
+    source = next((volume.source for volume in mirror.incoming if volume.name == name), mirror.order.primary)
+    if source != node_id:
+        return  # that was a stale copy
+    if mirror.names == (name,):
+        retire(draft, mirror, "its last volume was deleted", deletes_copies=True)
+        return
+    volumes = tuple(other for other in mirror.volumes if other != name)
+    outgoing = tuple(other for other in mirror.outgoing if other != name)
+    incoming = tuple(volume for volume in mirror.incoming if volume.name != name)
+    draft.put(replace(mirror, volumes=volumes, incoming=incoming, outgoing=outgoing))
 
 
 def _record_arrivals(draft: Draft, mirror: Mirror, report: MirrorReport) -> None:
@@ -92,6 +109,8 @@ def _why_creation_is_futile(view: View, mirror: Mirror, group: VolumeGroup) -> s
     primary = mirror.order.primary
     if not group.wanted_bytes:
         return "no service asks for it any more"
+    if group.wanted_bytes < mirror.order.size_bytes:
+        return "its services ask for a smaller one"
     homes = {copy.node_id for name in group.volumes for copy in copies_in_use(view, name)}
     if homes - {primary}:
         return "the data is on another node"

@@ -9,8 +9,10 @@ from stackd.engine.mirrors.rules import recovered_order
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.mirrors.waits import awaited_reports
 from stackd.engine.state.model.mirrors import Mirror
+from stackd.engine.state.values.data_identity import Candidacy
 from stackd.engine.state.values.mirrors import MirrorOrder, MirrorPhase, MirrorReport
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.copies import copy_on
 
 
 def dispute_all(draft: Draft, reason: str) -> None:
@@ -21,10 +23,10 @@ def dispute_all(draft: Draft, reason: str) -> None:
 def dispute(draft: Draft, mirror: Mirror, reason: str) -> Mirror:
     """Forget what a mirror's nodes have reported and what they were about to do, and wait for all nodes to report again."""
     unheard = tuple(sorted(node.id for node in draft.nodes.values()))
+    if not mirror.is_retired and not mirror.is_disputed:
+        emit(draft, mirror, "mirror.disputed", f"{reason}; waiting for the nodes' reports")
     mirror = replace(mirror, is_disputed=True, unheard=unheard, reports=(), discarded=(), is_switching=False)
     draft.put(mirror)
-    if not mirror.is_retired:
-        emit(draft, mirror, "mirror.disputed", f"{reason}; waiting for the nodes' reports")
     return mirror
 
 
@@ -99,4 +101,12 @@ def end_dispute(draft: Draft, mirror: Mirror, order: MirrorOrder) -> Mirror:
     listed = {*mirror.volumes, *(report.assigned_volumes if report is not None else ())}
     volumes = tuple(sorted(name for name in listed if (other := draft.mirror_of(name)) is None or other.id == mirror.id))
     incoming = tuple(volume for volume in mirror.incoming if volume.name not in volumes)
-    return give_order(draft, replace(mirror, volumes=volumes, incoming=incoming, outgoing=()), order)
+    found = [copy for name in volumes if (copy := copy_on(draft, name, order.primary)).identity and not copy.holders]
+    mirror = give_order(draft, replace(mirror, volumes=volumes, incoming=incoming, outgoing=()), order)
+    for copy in found:  # the record that has followed the primary is older than the mark that this node has reported
+        moved = copy_on(draft, copy.name, order.primary)
+        candidacy = None if moved.holders else Candidacy.FOUND
+        draft.put(
+            replace(moved, identity=copy.identity, confirmed=None, writers=copy.writers or moved.writers, candidacy=candidacy)
+        )
+    return mirror

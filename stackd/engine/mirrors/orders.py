@@ -17,6 +17,7 @@ from stackd.engine.state.status import Volume
 from stackd.engine.state.values.mirrors import Link, MirrorOrder, MirrorPhase
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import blank_copy, node_argument
+from stackd.engine.state.volumes.stack_data import active_rollback
 
 
 def give_order(draft: Draft, before: Mirror, order: MirrorOrder) -> Mirror:
@@ -74,6 +75,16 @@ def follow_primary(draft: Draft, mirror: Mirror, former: NodeId) -> None:
         since = own.since or draft.now
         draft.put(replace(own, node_id=primary, hostname=hostname, since=since, found=None, has_node_left=False, holds=()))
         move_opened_copies(draft, name, own.node_id, primary)
+        _move_rollback(draft, name, primary)
+
+
+def _move_rollback(draft: Draft, name: str, primary: NodeId) -> None:
+    """Let a rollback with data go on at the new primary, which downloads the snapshot again if it needs it."""
+    rollback = active_rollback(draft)
+    if rollback is None or draft.cluster is None:
+        return
+    volumes = tuple(replace(one, node_id=primary) if one.saved.name == name else one for one in rollback.volumes)
+    draft.put(replace(draft.cluster, data_rollback=replace(rollback, volumes=volumes)))
 
 
 def emit(draft: Draft, mirror: Mirror, kind: str, message: str) -> None:

@@ -22,6 +22,7 @@ from stackd.engine.state.model import Cluster, Node, Service, Stack
 from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.nodes.absence import reboot_under_way
 from stackd.engine.state.status import NodeStatus, Volume
+from stackd.engine.state.values import Availability
 from stackd.engine.state.values.mirrors import MirrorPhase
 from stackd.engine.state.view import View
 
@@ -92,7 +93,9 @@ def _advance(draft: Draft, mirror: Mirror, members: Sequence[Service]) -> None:
 
 
 def _with_intentions(view: View, mirror: Mirror, members: Sequence[Service]) -> Mirror:
-    if mirror.moves_to == mirror.order.primary or is_absent(view, mirror.moves_to):
+    target = view.nodes.get(mirror.moves_to)
+    is_open = target is not None and target.availability is Availability.ACTIVE and not is_absent(view, target.id)
+    if mirror.moves_to == mirror.order.primary or not is_open:
         mirror = replace(mirror, moves_to=NodeId(""))
     if any(is_absent(view, node_id) and reboot_under_way(view, node_id) is None for node_id in mirror.nodes):
         mirror = replace(mirror, is_planned=False)

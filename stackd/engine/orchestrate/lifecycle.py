@@ -60,7 +60,7 @@ from stackd.engine.slots.slots import (
 from stackd.engine.slots.volumes.container_handover import is_away_from_data
 from stackd.engine.state.dirty import GLOBAL_MODES
 from stackd.engine.state.mirrors.members import mirror_of_task
-from stackd.engine.state.mirrors.tasks import is_deposed, stops_for_copy
+from stackd.engine.state.mirrors.tasks import awaits_second_copy, is_deposed, stops_for_copy
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import Stranded, TaskState, is_terminal
 from stackd.engine.state.values import PAUSED, Availability, StartGate
@@ -191,14 +191,17 @@ def _evict(slots: SlotSet, slot: Slot) -> None:
 
 
 def _stays_for_others(slots: SlotSet, task: Task, *, must_leave: bool) -> bool:
-    """Record and return whether a task's eviction waits: for a migration, a missing member, its dependents or its database."""
+    """Record and return whether a task's eviction waits: for a migration, a missing member, its mirror, its dependents or its
+    database.
+    """
     draft = slots.draft
     must_leave = must_leave and not is_deposed(draft, task)  # without its data, it is of no use to anybody
     attempts = attempts_holding_eviction(draft, slots.service, task) if must_leave else []
     stays = bool(attempts or (must_leave and members_holding_eviction(draft, slots.service, task)))
     if must_leave and not stays and may_delay_eviction(draft, task):
         stays = (
-            _waits_for_moves(slots, task)
+            awaits_second_copy(draft, task)
+            or _waits_for_moves(slots, task)
             or stops_with_database(draft, slots.service, task)
             or waits_for_dependents(slots, task)
         )

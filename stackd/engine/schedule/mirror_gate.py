@@ -72,7 +72,8 @@ def _wait_for_mirror(view: View, mirror: Mirror, needed: list[str]) -> MirrorWai
     subject = describe_mirror(mirror)
     primary = node_argument(view, mirror.order.primary)
     copied = [name for name in needed if name in volumes_being_copied(mirror)]
-    new = [volume.name for volume in mirror.incoming if volume.name in needed and not volume.source]
+    joining = (volume for volume in mirror.incoming if volume.name in needed)
+    new = [volume.name for volume in joining if not volume.source or not copies_in_use(view, volume.name)]
     is_needed = mirror.is_disputed or mirror.is_switching or copied or new or any(name in mirror.volumes for name in needed)
     if not is_needed:
         return None

@@ -68,7 +68,7 @@ class RoleManager:
         """
         cluster, level = self._view().cluster, self._consensus.feature_level()
         if cluster is not None and cluster.feature_level < level:
-            await self._submit(RaiseLevel(level=level))
+            await self._submit(RaiseLevel(level=level, recoveries=self._consensus.epoch))
 
     async def _report(self, members: Sequence[Member]) -> None:
         current = {NodeId(member.node): status_of(member) for member in members}

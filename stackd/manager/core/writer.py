@@ -93,10 +93,12 @@ class Writer:
         decide: Decide = step,
         meter: Meter | None = None,
         cluster_id: str = "",
+        recoveries: Callable[[], int] = lambda: 0,
         follows: Callable[[], bool] = lambda: False,
         strict: bool = False,
     ) -> None:
         """Create the loop that changes the cluster state. `cluster_id` is the ID for a new cluster ("" generates one).
+        `recoveries` returns how often the quorum was recovered by force.
         `follows` returns True while this manager is in contact with another manager that is the Raft leader. With `strict`,
         unexpected exceptions propagate instead of being recorded.
         """
@@ -104,6 +106,7 @@ class Writer:
         self.ingress_activity = IngressActivity(clock.now, self.deadline_time)
         self.store = store
         self._cluster_id = cluster_id
+        self._recoveries = recoveries
         self.applied = Watermark(store.index)
         self._consensus = consensus
         self._clock = clock
@@ -302,7 +305,7 @@ class Writer:
         """Have the whole state reconciled, which sets all timers again."""
         self._timers.clear()
         self._reported_jump = None
-        self._inbox.put(Submission((FullPass(cluster_id=self._cluster_id),)))
+        self._inbox.put(Submission((FullPass(cluster_id=self._cluster_id, recoveries=self._recoveries()),)))
 
     async def _next_batch(self) -> tuple[list[Submission], Instant]:
         """Wait for a client command, an agent's report or a due timer. Return the batch of them to process next, and the

@@ -2,7 +2,7 @@
 
 Invariant: a complete set followed by all its increments, in order, equals a fresh complete set. Configs, secrets and networks
 are sent once, only to nodes with a live task that uses them, and are dropped with the last such task. Registry logins likewise
-go only to nodes whose tasks pull from that registry.
+go only to nodes whose tasks pull from that registry, or would after a failover of their mirror.
 """
 
 from __future__ import annotations
@@ -26,11 +26,12 @@ from stackd.engine.slots.releases.grace_periods import extended_grace
 from stackd.engine.slots.releases.untried_images import has_untried_image
 from stackd.engine.slots.replacement_order import task_starts_first
 from stackd.engine.slots.routes.request_draining import finish_time
-from stackd.engine.slots.slots import is_live
+from stackd.engine.slots.slots import is_live, spec_of
 from stackd.engine.slots.volumes.container_handover import copy_source_of, held_containers, predecessor_of
 from stackd.engine.slots.volumes.hostnames import lasting_hostname
 from stackd.engine.slots.volumes.watched_data import watched_data
 from stackd.engine.state.images.image_pins import command_to_leave_build
+from stackd.engine.state.mirrors.members import standby_services
 from stackd.engine.state.mirrors.tasks import mirrored_volumes
 from stackd.engine.state.model import Blob, Service, SpecRow, Task
 from stackd.engine.state.networks.properties import PREDEFINED
@@ -137,6 +138,9 @@ class NodeAssignments:
         self._files = _RefCounts()
         self._networks = _RefCounts()
         self._registries: Counter[str] = Counter()
+        self._standby_registries: set[str] = set()
+        self.has_stale_standby = True
+        """True if the services that would fail over to the node may have changed."""
         self._logins: tuple[SealedLogin, ...] = ()
         self._images: tuple[PushedImage, ...] = ()
         self._volumes: tuple[ExpectedCopy, ...] = ()
@@ -258,9 +262,13 @@ class NodeAssignments:
         return frozenset(map(registry_of, (row.spec.container.image, *mounted)))
 
     def _changed_logins(self) -> tuple[RegistryLogin, ...] | None:
-        """Return the logins for the registries that this node's tasks pull from, or None if they are unchanged."""
+        """Return the logins for the registries of this node's tasks and mirrors, or None if they are unchanged."""
+        if self.has_stale_standby:
+            self.has_stale_standby = False
+            specs = (spec_of(self._view, service.spec) for service in standby_services(self._view, self._node_id))
+            self._standby_registries = {registry_of(spec.container.image) for spec in specs}
         known = self._view.cluster.logins if self._view.cluster is not None else ()
-        needed = tuple(one for one in known if self._registries[one.registry])
+        needed = tuple(one for one in known if self._registries[one.registry] or one.registry in self._standby_registries)
         if needed == self._logins:
             return None
         self._logins = needed

@@ -34,7 +34,6 @@ from stackd.engine.slots.releases.grace_periods import lengthens_period
 from stackd.engine.slots.routes.request_draining import dependent_finishers
 from stackd.engine.slots.slots import is_live, is_shutting_down
 from stackd.engine.state.model import AttachedContainer, CertificateAuthority, Cluster, Node, Service, Task
-from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.nodes.addresses import address_of
 from stackd.engine.state.routes.lookups import ingress_ports
 from stackd.engine.state.status import NodeStatus, TaskStatus, Volume
@@ -55,7 +54,7 @@ from stackd.manager.dispatcher.container_changes import ContainerChanges
 from stackd.manager.dispatcher.copied_settings import CopiedSettings
 from stackd.manager.dispatcher.duplicates import DuplicateGuard
 from stackd.manager.dispatcher.liveness import Liveness
-from stackd.manager.dispatcher.mirrors import NodeMirrors
+from stackd.manager.dispatcher.mirrors import MirrorChanges, NodeMirrors
 from stackd.manager.dispatcher.node_config import manager_addresses, node_config
 from stackd.manager.dispatcher.outbox import Outbox
 from stackd.manager.dispatcher.outdated_session import OutdatedSession
@@ -128,6 +127,7 @@ class Dispatcher:
         self._mesh_ports = MeshPorts(view, faults)
         self._copied_settings = CopiedSettings(view)
         self._container_changes = ContainerChanges(view)
+        self._mirror_changes = MirrorChanges(view)
         self._probe_ring = ProbeRing(view)
         self._routes = RouteTable(view, open_blob, faults, activity)
         self.drainer = ConnectionDrainer(view, self._has_ingress_node, self._release_task)
@@ -305,17 +305,7 @@ class Dispatcher:
             session.touch_containers()
 
     def _touch_mirrors(self, changes: Changes) -> None:
-        """Flag the nodes of the changed mirrors. A node's status has the address that its peers need."""
-        is_deleted = any(table == "mirrors" for table, _ in changes.deletes)
-        if not self._view.mirrors and not is_deleted:
-            return
-        nodes = set(self._sessions) if is_deleted else set()
-        for row in changes.puts:
-            if isinstance(row, Mirror):
-                nodes.update(self._sessions)  # the former nodes of a mirror are no longer in its record
-            elif isinstance(row, NodeStatus):
-                nodes.update(node for mirror in self._view.mirrors.values() if row.id in mirror.nodes for node in mirror.nodes)
-        for session in filter(None, map(self._sessions.get, nodes)):
+        for session in filter(None, map(self._sessions.get, self._mirror_changes.notice(changes))):
             session.touch_mirrors()
 
     def _touch_finishers(self, changed: Iterable[TaskId]) -> None:

@@ -64,10 +64,10 @@ def upcoming_pulls(view: View, service: Service) -> Iterator[Pull]:
         if node is None or node.state is not NodeState.READY:
             continue
         if "docker" in node.description.executors or chosen_executor(service, spec) == CONTAINER:
-            yield Pull(node_id, _request_for(spec))
+            yield Pull(node_id, request_for(spec))
 
 
-def _request_for(spec: TaskSpec) -> PrefetchRequest:
+def request_for(spec: TaskSpec) -> PrefetchRequest:
     image, digest = spec.container.image, spec.container.digest
     return PrefetchRequest(image=f"{image}@{digest}" if digest else image, platform=spec.container.platform)
 
@@ -75,7 +75,7 @@ def _request_for(spec: TaskSpec) -> PrefetchRequest:
 def _may_pull_beside(view: View, old: TaskSpec, new: TaskSpec) -> bool:
     """Return True if a node that runs `old` will need another image from a registry for `new`, and can pull it now."""
     image, cluster = new.container.image, view.cluster
-    if cluster is None or _request_for(old) == _request_for(new) or old.placement != new.placement:
+    if cluster is None or request_for(old) == request_for(new) or old.placement != new.placement:
         return False
     registry = registry_of(image)
     if not registry or image.startswith("sha256:") or new.container.pull_policy == "never":

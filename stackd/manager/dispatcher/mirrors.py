@@ -10,9 +10,13 @@ from stackd.api.agent.mirrors import MirrorAssignments, MirrorReports
 from stackd.base.errors import Unavailable
 from stackd.base.ids import NodeId
 from stackd.engine.admit.inputs import ReportMirrors
+from stackd.engine.state.model import Service
 from stackd.engine.state.model.mirrors import Mirror
+from stackd.engine.state.status import NodeStatus, Volume
+from stackd.engine.state.store import Changes
 from stackd.engine.state.values.mirrors import MirrorAssignment, MirrorPhase
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.copies import copy_on
 from stackd.manager.core.interfaces import Submit
 from stackd.manager.dispatcher.reports import OVERLOAD_SECONDS
 
@@ -28,7 +32,7 @@ def mirror_assignments(view: View, node_id: NodeId, key: bytes) -> tuple[MirrorA
 
 def _assignment(view: View, mirror: Mirror, node_id: NodeId, key: bytes) -> MirrorAssignment:
     order = mirror.order
-    volumes = () if mirror.is_retired else mirror.volumes
+    volumes = () if mirror.is_retired else _listed_volumes(view, mirror)
     if mirror.is_disputed:
         return MirrorAssignment(mirror=mirror.id, number=mirror.number, order=None, volumes=volumes)
     if node_id not in mirror.nodes:
@@ -47,13 +51,41 @@ def _assignment(view: View, mirror: Mirror, node_id: NodeId, key: bytes) -> Mirr
         reserve_bytes=mirror.size_bytes,
         volumes=volumes,
         incoming=() if order.phase is MirrorPhase.CREATING else mirror.incoming,
-        outgoing=mirror.outgoing,
+        outgoing=tuple(name for name in mirror.outgoing if name in volumes),
     )
+
+
+def _listed_volumes(view: View, mirror: Mirror) -> tuple[str, ...]:
+    """Return a mirror's volumes without those that a user is deleting. A node deletes none that is listed."""
+    return tuple(name for name in mirror.volumes if not copy_on(view, name, mirror.order.primary).removing)
 
 
 def _tunnel_address(view: View, node_id: NodeId) -> str:
     status = view.node_statuses.get(node_id)
     return status.tunnel_address if status is not None else ""
+
+
+class MirrorChanges:
+    """Finds the nodes whose part in a mirror a log entry may have changed. It must notice every entry."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._nodes = self._concerned_nodes()
+
+    def notice(self, changes: Changes) -> set[NodeId]:
+        if not self._nodes and not self._view.mirrors:
+            return set()
+        is_deleted = any(table == "mirrors" for table, _ in changes.deletes)
+        if not is_deleted and not any(isinstance(row, Mirror | NodeStatus | Service | Volume) for row in changes.puts):
+            return set()
+        former, self._nodes = self._nodes, self._concerned_nodes()
+        return former | self._nodes
+
+    def _concerned_nodes(self) -> set[NodeId]:
+        nodes: set[NodeId] = set()
+        for mirror in self._view.mirrors.values():
+            nodes.update(mirror.nodes, mirror.unheard, (report.node_id for report in mirror.reports))
+        return nodes
 
 
 class NodeMirrors:

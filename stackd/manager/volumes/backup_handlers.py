@@ -27,6 +27,7 @@ from stackd.engine.admit.inputs import RecordAction, ResumeBackups, SetBackupTar
 from stackd.engine.admit.policy.effects import check_volume_change
 from stackd.engine.schedule.fit import why_unfit
 from stackd.engine.state.limited_access import LimitedAccess
+from stackd.engine.state.mirrors.tasks import mirror_holding, mirror_to_move
 from stackd.engine.state.status import Volume
 from stackd.engine.state.values import BackupTarget, NodeState, UserRole
 from stackd.engine.state.values.user_limits import StackLimit
@@ -49,6 +50,7 @@ from stackd.manager.volumes.choice import Need, choose_snapshot
 from stackd.manager.volumes.copy_lookup import only_copy
 from stackd.manager.volumes.dumps import dump_of
 from stackd.manager.volumes.histories import own_snapshots
+from stackd.manager.volumes.mirror_moves import move_mirror
 from stackd.manager.volumes.moves import VolumeMover, check_move, volume_group
 from stackd.manager.volumes.surveys import TargetSurveyor
 from stackd.manager.volumes.targets import seal_target
@@ -278,19 +280,28 @@ class BackupHandlers:
                 hint="run `stackd volume restore --to` to restore a backup on another node",
             )
         copies, services = volume_group(self._view, copy)
-        names = tuple(one.name for one in copies)
+        mirror = mirror_to_move(self._view, (one.name for one in copies))
+        names = mirror.names if mirror is not None else tuple(one.name for one in copies)
         if caller.limit is not None:  # the request names only one of the volumes
             check_targets(LimitedAccess(self._view, caller.limit), caller.principal.name, Targets(volumes=names))
-        for one in copies:
-            check_volume_change(self._view, caller.principal, caller.role, one.name, "move")
-        check_move(self._view, copies, services, to)
-        self._backups.operations(to)  # fail now, before the service is stopped
-        target = self._backups.target(request.through, copy.backup)
-        steps = self._moves.move(self._view, copies, target, to, caller.principal)
+        for name in names:
+            check_volume_change(self._view, caller.principal, caller.role, name, "move")
+        if mirror is not None and request.through:
+            message = f"{copy.name} is in a mirror, which moves without a backup target"
+            raise Refused("volume.mirror.state", message, hint="omit --through")
+        if mirror is not None:
+            steps = move_mirror(self._get_view, self._command, mirror, to, caller.principal)
+        else:
+            check_move(self._view, copies, services, to)
+            self._backups.operations(to)  # fail now, before the service is stopped
+            target = self._backups.target(request.through, copy.backup)
+            steps = self._moves.move(self._view, copies, target, to, caller.principal)
         async with aclosing(steps):
             async for step in steps:
                 yield backups.MoveProgress(step=step)
-        yield backups.MoveProgress(moved=backups.MovedView(volumes=names, source=copy.hostname, node=node_name(self._view, to)))
+        node = node_name(self._view, to)
+        moved = backups.MovedView(volumes=names, source=copy.hostname, node=node, is_mirrored=mirror is not None)
+        yield backups.MoveProgress(moved=moved)
 
     def _source(self, name: str, volume: str, copies: list[Volume]) -> BackupTarget:
         """Return the target to read a volume's snapshots from: the named one, or that of its last backup or its schedule."""
@@ -313,6 +324,9 @@ class BackupHandlers:
         """Return the node to restore on: the requested node, the node that has the volume, or the only node."""
         if request.to:
             return find_node(self._view, request.to).id
+        mirror = mirror_holding(self._view, request.volume)
+        if mirror is not None and mirror.order.primary in self._view.nodes:
+            return mirror.order.primary
         held = [copy for copy in copies if copy.holders]
         nodes = {copy.node_id for copy in held}
         if all(is_outside_cluster(self._view, copy) for copy in held):

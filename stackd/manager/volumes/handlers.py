@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 from stackd.api.control.volumes import (
     RELEASE_VOLUME,
@@ -20,8 +20,11 @@ from stackd.base.ids import NodeId
 from stackd.engine.admit.commands.volumes.containers import service_to_release
 from stackd.engine.admit.inputs import ReleaseVolume, RemoveVolume
 from stackd.engine.admit.policy.effects import check_volume_change
+from stackd.engine.state.mirrors.members import unused_copies
+from stackd.engine.state.mirrors.tasks import mirror_holding
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.copies import blank_copy
 from stackd.manager.auth.scope_check import outside_limit
 from stackd.manager.core.lookup import find_node
 from stackd.manager.volumes.copy_lookup import only_copy
@@ -59,15 +62,27 @@ class VolumeHandlers:
 
     @handles(REMOVE_VOLUME)
     async def remove_volume(self, request: RemoveVolumeRequest, caller: Caller) -> Empty:
-        copy = self._copy(request.name, request.node)
+        copy = self._copy(request.name, request.node, _copies_in_mirrors(self._view(), request.name, request.node))
         await self._command(RemoveVolume(name=copy.name, node=copy.node_id, principal=caller.principal))
         return Empty()
 
-    def _copy(self, name: str, node: str) -> Volume:
-        """Return a volume's copy on a node. The node is looked up in the volume's records, because it may have left."""
+    def _copy(self, name: str, node: str, others: Iterable[Volume] = ()) -> Volume:
+        """Return a volume's copy on a node. The node is looked up in the volume's records, because it may have left.
+
+        `others` count if no record matches.
+        """
         copies = [copy for copy in self._view().copies_of(name) if node in ("", copy.node_id, copy.hostname)]
+        copies = copies or [copy for copy in others if node in ("", copy.node_id, copy.hostname)]
         if not copies:
             raise NotFound(
                 "volume.unknown", f'no matching copy of volume "{name}"', hint="run `stackd volume ls` to list volumes"
             )
         return only_copy(self._view(), copies, node)
+
+
+def _copies_in_mirrors(view: View, name: str, node: str) -> list[Volume]:
+    """Return stand-ins for the data that mirrors have of a volume. Only a command that names a node can mean a second copy."""
+    nodes = {node_id for _, node_id in unused_copies(view, name)}
+    if (mirror := mirror_holding(view, name)) is not None:
+        nodes.update(mirror.nodes if node else [mirror.order.primary])
+    return [blank_copy(view, name, node_id) for node_id in sorted(nodes)]

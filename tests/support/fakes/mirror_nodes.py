@@ -125,6 +125,7 @@ class MirrorNodes:
             self._move_volumes(mirror, node_id, own)
 
     def _move_volumes(self, mirror, node_id, own):
+        mirror.inside &= {*own.listed, *(volume.name for volume in own.assignment.incoming)}
         for volume in own.assignment.incoming:
             can_copy = volume.source == node_id and node_id not in self.errors and not self._is_used(node_id, volume.name)
             if can_copy or not volume.source:

@@ -21,3 +21,5 @@ class FullPass(Record):
     """Request to reconcile all services. It is the first request that a newly elected leader gives the engine."""
 
     cluster_id: str = ""
+    recoveries: int = 0
+    """The number of times that the quorum was recovered by force, or the state restored."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from stackd.base.ids import NodeId
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.view import View
@@ -47,10 +48,23 @@ def members_of(view: View, mirror: Mirror) -> list[Service]:
     return [] if mirror.is_retired else services_mounting(view, mirror.names)
 
 
+def standby_services(view: View, node_id: NodeId) -> list[Service]:
+    """Return the services of the mirrors of which a node has the second copy."""
+    names = [name for mirror in view.mirrors.values() if mirror.order.secondary == node_id for name in mirror.names]
+    return [service for service in services_mounting(view, names) if service.spec in view.specs] if names else []
+
+
 def tasks_on_primary(view: View, mirror: Mirror) -> list[Task]:
     """Return the stored tasks of a mirror's primary that mount one of its volumes, in any state."""
     names = set(mirror.names)
     return [task for task in view.tasks_of_node(mirror.order.primary) if not names.isdisjoint(task_volumes(view, task))]
+
+
+def unused_copies(view: View, volume: str) -> list[tuple[Mirror, NodeId]]:
+    """Return the copies that nodes keep of a volume's present or former mirrors, although no order names these nodes."""
+    mirrors = (mirror for mirror in view.mirrors.values() if volume in mirror.names and not mirror.is_disputed)
+    found = ((mirror, report.node_id) for mirror in mirrors for report in mirror.reports)
+    return [(mirror, node_id) for mirror, node_id in found if node_id not in (*mirror.nodes, *mirror.discarded)]
 
 
 def describe_mirror(mirror: Mirror) -> str:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from stackd.base.ids import NodeId
+from stackd.engine.state.indexes.ledger import is_schedulable
 from stackd.engine.state.mirrors.members import mirror_of_task
 from stackd.engine.state.model import Task
 from stackd.engine.state.model.mirrors import Mirror
-from stackd.engine.state.values.mirrors import MirrorPhase
+from stackd.engine.state.values.mirrors import Link, MirrorPhase
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import node_argument
 from stackd.engine.state.volumes.slot_volumes import task_volumes
@@ -23,6 +26,15 @@ def mirror_holding(view: View, volume: str) -> Mirror | None:
     """Return the mirror that has a volume's data. One that the volume is only joining doesn't."""
     mirror = view.mirror_of(volume)
     return mirror if mirror is not None and volume in mirror.volumes else None
+
+
+def mirror_to_move(view: View, volumes: Iterable[str]) -> Mirror | None:
+    """Return the mirror that has one of the volumes, or is copying it in. Such a volume can't move by itself."""
+    for name in volumes:
+        mirror = view.mirror_of(name)
+        if mirror is not None and name in (*mirror.volumes, *volumes_being_copied(mirror)):
+            return mirror
+    return None
 
 
 def node_with_data(view: View, name: str, used_on: NodeId) -> NodeId:
@@ -57,6 +69,17 @@ def stops_for_copy(view: View, task: Task) -> bool:
     if mirror is None or task.node_id != mirror.order.primary:
         return False
     return not set(volumes_being_copied(mirror)).isdisjoint(task_volumes(view, task))
+
+
+def awaits_second_copy(view: View, task: Task) -> bool:
+    """Return True if a task's mirror is catching up on a node that accepts tasks, so that it can switch over afterwards."""
+    mirror = mirror_of_task(view, task)
+    if mirror is None or mirror.order.phase is not MirrorPhase.CATCHING_UP or stops_for_copy(view, task):
+        return False
+    secondary = mirror.order.secondary
+    report = mirror.answer_of(mirror.order.primary)
+    is_sending = report is not None and report.copy.link in (Link.SYNCING, Link.IN_SYNC)
+    return is_sending and is_schedulable(view.nodes.get(secondary), view.node_statuses.get(secondary))
 
 
 def mirror_eviction_reason(view: View, task: Task) -> str:

@@ -9,7 +9,7 @@ from stackd.base.ids import NodeId
 from stackd.engine.state.mirrors.members import describe_mirror
 from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.values import NodeState
-from stackd.engine.state.values.mirrors import Disk, MirrorPhase
+from stackd.engine.state.values.mirrors import Disk, MirrorOrder, MirrorPhase
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import node_argument
 
@@ -40,6 +40,11 @@ def usable_copies(view: View, mirror: Mirror) -> list[NodeId]:
     return [
         report.node_id for report in usable if is_connected(view, report.node_id) and report.node_id not in mirror.discarded
     ]
+
+
+def latest_order(mirror: Mirror) -> MirrorOrder:
+    """Return the latest order that is known. While a mirror is disputed, a node may have a later one than its record."""
+    return max((mirror.order, *(report.order for report in mirror.reports)), key=lambda order: order.epoch)
 
 
 def awaited_reports(view: View, mirror: Mirror) -> list[NodeId]:
@@ -82,7 +87,7 @@ def _describe_dispute(view: View, mirror: Mirror) -> MirrorWait:
     why = f"the cluster's record of {describe_mirror(mirror)} may be outdated"
     if awaited := awaited_reports(view, mirror):
         return MirrorWait(f"{why}, and {_names(view, awaited)} must still report")
-    latest = max((mirror.order, *(report.order for report in mirror.reports)), key=lambda order: order.epoch)
+    latest = latest_order(mirror)
     silent = [node_id for node_id in (latest.primary, latest.secondary) if node_id and mirror.report_of(node_id) is None]
     return MirrorWait(f"{why}, and {_names(view, silent)} reported no copy", _ways_out(view, mirror, silent), is_stuck=True)
 

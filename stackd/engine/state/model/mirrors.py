@@ -20,7 +20,7 @@ class Mirror(Record, tag="mirror"):
     """Unique in the cluster, from 1. It selects the device and the port."""
     order: MirrorOrder
     size_bytes: int
-    """The largest size that a service has asked for. The order has it once both nodes have reserved it."""
+    """The size that it should have, which is never less than its order's. That follows once both nodes have reserved it."""
     phase_since: Instant
     volumes: tuple[str, ...] = ()
     incoming: tuple[IncomingVolume, ...] = ()

@@ -20,6 +20,7 @@ class FakeConsensus:
 
     def __init__(self) -> None:
         self.level = OLDEST_LEVEL
+        self.epoch = 0
 
     def feature_level(self) -> int:
         return self.level

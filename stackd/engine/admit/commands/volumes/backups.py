@@ -9,6 +9,7 @@ from stackd.base.time import Instant
 from stackd.engine.admit.commands.services.member_stops import MEMBER_MISSING, members_preventing_stop
 from stackd.engine.admit.commands.services.runs import end_run
 from stackd.engine.admit.commands.volumes.backup_upkeep import begin_trial, end_trial, request_pointers
+from stackd.engine.admit.commands.volumes.mirror_commands import move_mirror, prepare_restore
 from stackd.engine.admit.inputs import (
     Applied,
     MoveVolumes,
@@ -28,6 +29,7 @@ from stackd.engine.slots.volumes.hostnames import restore_hostnames
 from stackd.engine.state.dirty import Dirty, SlotKey, slot_key
 from stackd.engine.state.draft import Draft
 from stackd.engine.state.limited_access import limit_of
+from stackd.engine.state.mirrors.tasks import mirror_to_move
 from stackd.engine.state.model import Service
 from stackd.engine.state.status import MissingWrites, Volume, VolumeBackup
 from stackd.engine.state.values import PauseReason, Principal
@@ -116,6 +118,8 @@ def record_restore(draft: Draft, dirty: Dirty, given: RecordRestore) -> Applied:
     """Record the progress of restoring a volume from a backup: add the volumes that the restore creates on the node to the
     cluster state, and delete those that the restore has removed again.
     """
+    if given.stage == "started":
+        prepare_restore(draft, given)
     status = draft.node_statuses.get(given.node)
     hostname = status.description.hostname if status is not None else ""
     for name in given.created:
@@ -223,8 +227,11 @@ def resume_backups(draft: Draft, given: ResumeBackups) -> Applied:
 
 def move_volumes(draft: Draft, dirty: Dirty, given: MoveVolumes) -> Applied:
     """Pin the replicas whose volumes were copied to another node to that node, and restart them there. The copies on the old
-    node are kept, but not mounted.
+    node are kept, but not mounted. Volumes in a mirror needn't be copied, and follow it.
     """
+    if (mirror := mirror_to_move(draft, given.names)) is not None:
+        move_mirror(draft, mirror, given)
+        return Applied(changed=True, version=draft.next_version)
     status = draft.node_statuses.get(given.to)
     hostname = status.description.hostname if status is not None else ""
     holders = {holder for name in given.names for holder in users_of(draft, copy_on(draft, name, given.node))}

@@ -10,8 +10,10 @@ from enum import IntEnum, auto
 import msgspec
 
 from stackd.engine.admit.commands.volumes.containers import release_containers, service_to_release
+from stackd.engine.admit.commands.volumes.mirror_commands import release_mirror, remove_from_mirror
 from stackd.engine.admit.inputs import Applied, ReleaseVolume, RemoveVolume, ReportVolumes
 from stackd.engine.admit.refusal import Refusal
+from stackd.engine.mirrors.contents import forget_volume
 from stackd.engine.schedule.data_gate import (
     unreported_nodes,
 )
@@ -37,6 +39,7 @@ from stackd.engine.state.volumes.copies import (
     is_stale,
     lineage_on_disk,
     mismatch_of,
+    node_argument,
     replaced_copies,
 )
 from stackd.engine.state.volumes.missing_volumes import is_missing
@@ -71,7 +74,9 @@ def release_volume(draft: Draft, dirty: Dirty, given: ReleaseVolume) -> Applied:
     """
     if (service := service_to_release(draft, given.name)) is not None:
         return release_containers(draft, dirty, given, service)
-    if given.to and given.node in ("", given.to) and _end_warnings(draft, copy := copy_on(draft, given.name, given.to)):
+    if release_mirror(draft, given):
+        message = f"the mirror's copy on {node_argument(draft, given.to)} is used from now on, although it may lack writes"
+    elif given.to and given.node in ("", given.to) and _end_warnings(draft, copy := copy_on(draft, given.name, given.to)):
         message = f"the copy on {copy.hostname} stays in use"
     elif given.to:
         message = f"the copy on {_pin_to_node(draft, given)} is used from now on"
@@ -218,6 +223,8 @@ def record_volume_locations(draft: Draft, locations: Collection[VolumeLocation])
 
 def remove_volume(draft: Draft, dirty: Dirty, given: RemoveVolume) -> Applied:
     """Mark an unused or missing copy of a volume for deletion by its node. If the node was removed, only delete the record."""
+    if f"{given.name}@{given.node}" not in draft.volumes and remove_from_mirror(draft, given):
+        return Applied(changed=True, version=draft.next_version)
     copy = next((copy for copy in _copies(draft, given.name) if copy.node_id == given.node), None)
     if copy is None:
         raise Refusal(
@@ -254,6 +261,7 @@ def report_volumes(draft: Draft, dirty: Dirty, given: ReportVolumes) -> Applied:
     gone = [copy for copy in draft.volumes_on(given.node_id) if copy.removing and copy.name in given.removed]
     for copy in gone:
         draft.delete(Volume, copy.key)
+        forget_volume(draft, copy.name, copy.node_id)
         dirty.capacity_changed = True
     return Applied(changed=bool(gone))
 

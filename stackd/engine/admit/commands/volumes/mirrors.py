@@ -1,4 +1,4 @@
-"""Admission of the nodes' reports about mirrors, and of the volume commands that concern one (design/mirrors)."""
+"""Admission of the nodes' reports about their copies of mirrors (design/mirrors)."""
 
 from __future__ import annotations
 
