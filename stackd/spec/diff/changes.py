@@ -177,7 +177,7 @@ def format_value(field: str, text: str) -> str:
         return format_short_duration(number / 1e9)
     if field.endswith("nano_cpus"):
         return f"{number / 1e9:g}"
-    if field.endswith(("memory_bytes", "memory_swap_bytes")):
+    if field.endswith(("memory_bytes", "memory_swap_bytes", "mirror_bytes")):
         return format_binary_size(number) or "0"
     return text
 

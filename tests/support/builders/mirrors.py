@@ -84,7 +84,8 @@ class MirrorCluster(ToyCluster):
 
     def round(self, after_ns=100_000_000):
         before = self.store.index
-        self.drbd.run_kernels()
+        for node_id in self.drbd.nodes:
+            self.drbd.run_kernel(node_id)
         for node_id in sorted(self.alive):
             self._update_users(node_id)
             self.drbd.receive(node_id, mirror_assignments(self.view, node_id, b"key"))

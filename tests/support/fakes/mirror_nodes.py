@@ -133,12 +133,11 @@ class MirrorNodes:
         idle = (name for name in own.assignment.outgoing if not self._is_used(node_id, name))
         own.moved_out = () if node_id in self.errors else tuple(idle)
 
-    def run_kernels(self, choose=lambda steps: steps[0]):
-        """Let each kernel take one step, by default the most likely one."""
+    def run_kernel(self, node_id, choose=lambda steps: steps[0]):
+        """Let a node's kernel take one step for each mirror, by default the most likely one."""
         for mirror in self.mirrors.values():
-            for number in range(len(self.nodes)):
-                if steps := list(kernel.kernel_steps(mirror.hosts, number, self._can_reach)):
-                    mirror.become(choose(steps)[1])
+            if steps := list(kernel.kernel_steps(mirror.hosts, self.nodes.index(node_id), self._can_reach)):
+                mirror.become(choose(steps)[1])
 
     def _can_reach(self, first, second):
         return self.cut_off.isdisjoint((self.nodes[first], self.nodes[second]))

@@ -166,6 +166,8 @@ class FakeController:
         container = self._container()
         if not (container.running or self._is_started):
             await self._delay(None, 0.01, 0.2)
+            for gate in self._host.start_gates:
+                await gate(container)
             with before_program():
                 self._check_ports()
                 if self._behaviour.fails_at_start:

@@ -18,7 +18,7 @@ import errno
 import random
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from typing import NamedTuple
@@ -260,6 +260,8 @@ class FakeHost:
         """The time at which the pull of each image that was asked for ahead ends."""
         self.watchers: list[Callable[[FakeHost, Container], None]] = []
         self.exit_watchers: list[Callable[[FakeHost, Container], None]] = []
+        self.start_gates: list[Callable[[Container], Awaitable[None]]] = []
+        """Each is awaited right before a container's process starts."""
         self.behaviour_of: Callable[[str], ImageBehaviour] = behaviour_of
         self._engine_up = True
         self._engine_dead_since = 0.0

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -68,6 +68,8 @@ class SimulatedNode:
     address: str = ""
     data_dir: Path | None = None
     """A real directory, which the agent needs for the records of the containers that it keeps."""
+    wrap_stream: Callable[[Stream[FromManager, FromAgent]], Stream[FromManager, FromAgent]] = lambda stream: stream
+    """Lets a test stand in for a part of the agent."""
 
     def keep_containers(self, data_dir: Path) -> None:
         """Let the node's agents set containers aside and start them again."""
@@ -100,9 +102,8 @@ class SimulatedNode:
             raise Unavailable("simulation.unreachable", "no manager can be reached")
         manager, self.leader = self._pick_manager(), ""
         self.wire = Wire(self.latency)
-        return _RedirectTrackingStream(
-            manager.accept(self.wire, Node(id=self.id, created_at=self.clock.now(), labels=self.labels), self.address), self
-        )
+        stream = manager.accept(self.wire, Node(id=self.id, created_at=self.clock.now(), labels=self.labels), self.address)
+        return self.wrap_stream(_RedirectTrackingStream(stream, self))
 
     def _pick_manager(self) -> SimulatedManager:
         named = [manager for manager in self.managers if manager.name == self.leader and manager.is_running]
