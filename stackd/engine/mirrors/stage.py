@@ -18,7 +18,7 @@ from stackd.engine.state.draft import Draft
 from stackd.engine.state.mirrors.groups import has_mirrors, volume_groups
 from stackd.engine.state.mirrors.members import members_of, tasks_on_primary
 from stackd.engine.state.mirrors.waits import is_absent, is_connected
-from stackd.engine.state.model import Cluster, Node, Service, Stack
+from stackd.engine.state.model import Cluster, Node, Row, Service, Stack
 from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.nodes.absence import reboot_under_way
 from stackd.engine.state.status import NodeStatus, Volume
@@ -26,7 +26,7 @@ from stackd.engine.state.values import Availability
 from stackd.engine.state.values.mirrors import MirrorPhase
 from stackd.engine.state.view import View
 
-_READ = (Mirror, Node, NodeStatus, Cluster, Service, Stack, Volume)
+_READ: tuple[type[Row], ...] = (Mirror, Node, NodeStatus, Cluster, Service, Stack, Volume)
 """The records on which the stage depends. The end of a task, which it reads too, counts as a change of capacity."""
 
 

@@ -20,8 +20,7 @@ from stackd.engine.state.status import Holder, Volume
 from stackd.engine.state.values.tunnel_stage import TunnelStage
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import is_disputed, node_argument, unclaimed_copies
-from stackd.engine.state.volumes.outside_data import containers_of
-from stackd.engine.state.volumes.replica_containers import data_in
+from stackd.engine.state.volumes.outside_data import containers_of, data_in
 from stackd.engine.state.volumes.task_data import pinning_data
 
 MIRRORS_MAX = 255
