@@ -185,9 +185,9 @@ def test_commit_of_an_earlier_run_is_reviewed_until_it_is_pushed(commit, launch,
     assert launch("--dry-run", *old_key).code == 0
 
 
-def test_command_in_the_changelog_finds_what_earlier_launches_left_readable(shop):
-    changelog = (Path(__file__).parents[5] / "CHANGELOG.md").read_text()
-    (command,) = re.findall(r"(?m)^ *(git log .*\.enc.*)", changelog)
+def test_command_on_the_upgrade_page_finds_what_earlier_launches_left_readable(shop):
+    page = (Path(__file__).parents[5] / "docs/operations/upgrade.md").read_text()
+    (command,) = re.findall(r"(?m)^ *(git log .*\.enc.*)", page)
     versions = [
         (FILE, encrypted(f"PAT={TOKEN}\nAPI_KEY=hidden\n# hidden\n", "PAT")),
         ("ui/db.production.env.enc", with_rule_for_manifests("# old\nKEY=planted\n")),
