@@ -57,8 +57,9 @@ async def run(program: str, *args: str) -> None:
     await run_command(f"DNS hook {program}", (program, *args))
 
 
-async def run_command(title: str, command: Sequence[str], stdin: bytes = b"") -> None:
-    """Run a command that edits DNS records, with a timeout. Raises HookFailed, whose message calls it `title`."""
+async def run_command(title: str, command: Sequence[str], stdin: bytes = b"", timeout_seconds: float | None = None) -> str:
+    """Run a command that edits DNS records, and return its last line. Raises HookFailed, whose message calls it `title`."""
+    timeout_seconds = timeout_seconds or HOOK_TIMEOUT_SECONDS
     try:
         process = await asyncio.create_subprocess_exec(
             *command,
@@ -70,15 +71,16 @@ async def run_command(title: str, command: Sequence[str], stdin: bytes = b"") ->
     except OSError as error:
         raise HookFailed(f"cannot run {title} on the leader: {error.strerror}") from error
     try:
-        async with asyncio.timeout(HOOK_TIMEOUT_SECONDS):
+        async with asyncio.timeout(timeout_seconds):
             output, _ = await process.communicate(stdin)
     except TimeoutError:
-        raise HookFailed(f"{title} timed out after {HOOK_TIMEOUT_SECONDS:.0f} s") from None
+        raise HookFailed(f"{title} timed out after {timeout_seconds:.0f} s") from None
     finally:
         if process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)  # also kills the hook's child processes
         await reap(process)
+    last_line = output.decode(errors="replace").strip().rpartition("\n")[2]
     if process.returncode:
-        last_line = output.decode(errors="replace").strip().rpartition("\n")[2][:_MAX_OUTPUT_CHARS]
-        raise HookFailed(f"{title} failed: {last_line or f'exit code {process.returncode}'}")
+        raise HookFailed(f"{title} failed: {last_line[:_MAX_OUTPUT_CHARS] or f'exit code {process.returncode}'}")
+    return last_line

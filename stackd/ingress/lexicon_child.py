@@ -7,9 +7,13 @@ import difflib
 import json
 import logging
 import logging.handlers
+import os
 import re
+import signal
 import sys
+import time
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from importlib.util import find_spec
 from typing import Any
 from urllib.parse import quote_plus
@@ -17,6 +21,16 @@ from urllib.parse import quote_plus
 import dns.resolver
 from lexicon._private import discovery  # the public client can't list options
 from lexicon.config import ConfigResolver
+
+from stackd.ingress.address_records import (
+    DEFAULT_TTL_SECONDS,
+    AddressEdit,
+    Listing,
+    RecordError,
+    edit_addresses,
+    read_addresses,
+)
+from stackd.ingress.dynamic_updates import DynamicZone
 
 _COMMON_OPTIONS = ("ttl", "zone")
 _NOT_FOR_ACME = ("auto", "localzone")
@@ -52,22 +66,53 @@ def _with_defaults(provider_class: Any, options: Mapping[str, str]) -> dict[str,
     return {**defaults, **options, **flags}
 
 
-def _edit(name: str, provider_class: Any, options: Mapping[str, str], arguments: Sequence[str]) -> None:
+@contextmanager
+def _connect(name: str, provider_class: Any, options: Mapping[str, str], record: str, ttl_seconds: int | None) -> Iterator[Any]:
+    """Provide an authenticated client for the zone of `record`."""
     own = _with_defaults(provider_class, options)
-    if not arguments:
-        return
-    action, record, text = arguments
     zone = options.get("zone") or dns.resolver.zone_for_name(record).to_text()
-    common = {"provider_name": name, "domain": zone.rstrip("."), "ttl": int(options.get("ttl", 0)) or None}
+    common = {"provider_name": name, "domain": zone.rstrip("."), "ttl": ttl_seconds}
     config = ConfigResolver()  # type: ignore[no-untyped-call]
     provider = provider_class(config.with_dict({**common, name: own | common}))  # ddns reads the domain as its own
     provider.authenticate()
     try:
+        yield provider
+    finally:
+        provider.cleanup()
+
+
+def _edit_challenge(name: str, provider_class: Any, options: Mapping[str, str], arguments: Sequence[str]) -> None:
+    action, record, text = arguments
+    with _connect(name, provider_class, options, record, int(options.get("ttl", 0)) or None) as provider:
         edit = provider.create_record if action == "present" else provider.delete_record
         if edit(rtype="TXT", name=record, content=text) is False:
             raise RuntimeError(f"the provider refused to change {record}")
-    finally:
-        provider.cleanup()
+
+
+def _edit_addresses(name: str, provider_class: Any, options: Mapping[str, str], work: Mapping[str, Any]) -> Listing:
+    _end_at(work["deadline"])
+    if (zone := options.get("zone")) and not f".{work['name']}".endswith(f".{zone.lower().rstrip('.')}"):
+        raise RecordError(f"{work['name']} is not in the zone {zone}")  # lexicon would append the zone to the name
+    ttl_seconds = int(options.get("ttl", 0)) or DEFAULT_TTL_SECONDS
+    with _connect(name, provider_class, options, work["name"], ttl_seconds) as provider:
+        client = DynamicZone(provider.zone, provider.endpoint, provider.keyring, ttl_seconds) if name == "ddns" else provider
+        if work["edit"] is None:
+            return read_addresses(client, work["name"], ttl_seconds)
+        return edit_addresses(client, work["name"], ttl_seconds, AddressEdit(*work["edit"]))
+
+
+def _end_at(deadline: float) -> None:
+    """Exit at this time, after which another leader may be editing the records. A provider could catch an exception."""
+
+    def end(*_: object) -> None:
+        os.write(sys.stderr.fileno(), b"\ntimed out\n")
+        os._exit(1)
+
+    seconds = deadline - time.time()
+    if seconds <= 0:
+        end()
+    signal.signal(signal.SIGALRM, end)
+    signal.setitimer(signal.ITIMER_REAL, seconds)
 
 
 def without_credentials(message: str, options: Mapping[str, str]) -> str:
@@ -101,12 +146,18 @@ def _doubts(provider_class: Any, options: Mapping[str, str]) -> Iterator[str]:
 
 
 def main() -> None:
-    name, options, arguments = json.load(sys.stdin)
+    name, options, work = json.load(sys.stdin)
     logged = logging.handlers.BufferingHandler(capacity=sys.maxsize)  # some providers only log why they fail
     logging.basicConfig(handlers=[logged], level=logging.ERROR)
     provider_class = _provider_class(name)
     try:
-        _edit(name, provider_class, options, arguments)
+        _with_defaults(provider_class, options)  # without any work, that is the whole check
+        if "name" in work:
+            print(f"\n{json.dumps(_edit_addresses(name, provider_class, options, work))}")
+        elif work["challenge"]:
+            _edit_challenge(name, provider_class, options, work["challenge"])
+    except RecordError as error:
+        sys.exit(without_credentials(": ".join((str(error), *_first_logged(logged.buffer))), options))
     except Exception as error:  # each provider raises its own
         cause = ": ".join((*_explanations(error), *_first_logged(logged.buffer)))
         sys.exit("; ".join((*_doubts(provider_class, options), without_credentials(cause, options))))

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 import pytest
 
 from stackd.ingress import dns_provider
+from stackd.ingress.address_records import AddressEdit
 from stackd.ingress.dns_hook import HookFailed
 from stackd.ingress.lexicon_child import without_credentials
 from tests.support.servers.route53 import OPTIONS, REFUSAL, route53
@@ -60,6 +62,26 @@ def test_route53_gets_and_loses_the_record_and_its_refusal_is_explained(server) 
     server.is_read_only = True
     with pytest.raises(HookFailed, match=REFUSAL):
         edit("route53", "present", **OPTIONS)
+
+
+def edit_addresses(edit, name="shop.example.com", seconds=45):
+    lines = "".join(f"{option}={value}\n" for option, value in OPTIONS.items())
+    return asyncio.run(dns_provider.run_on_addresses("route53", lines.encode(), name, edit, time.time() + seconds))
+
+
+def test_route53_gets_and_loses_one_of_several_addresses(server) -> None:
+    both = ("203.0.113.1", "203.0.113.2")
+    assert edit_addresses(AddressEdit(expected=(), add=both)) == (both, 60)
+    assert edit_addresses(AddressEdit(expected=both, remove=both[:1])) == (both[1:], 60)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "cause"), [({"seconds": 0}, "timed out"), ({"name": "shop.example.org"}, "not in the zone example.com")]
+)
+def test_no_address_is_added_after_the_deadline_or_in_another_zone(server, mistake, cause) -> None:
+    with pytest.raises(HookFailed, match=cause):
+        edit_addresses(AddressEdit(expected=(), add=("203.0.113.1",)), **mistake)
+    assert server.record == ""
 
 
 def test_http_error_keeps_the_body_of_the_response(server) -> None:
