@@ -11,6 +11,7 @@ NODE_FEATURES = ("specs-level-13",)
 CODE: tuple[str, ...] = (
     "stackd.agent.executor.monitor.previous_release",
     "stackd.agent.layers.unnamed_predecessors",
+    "stackd.cli.commands.cluster.ingress_options:check_entry_dns_applied",
     "stackd.engine.slots.volumes.container_records:_keeps_findings",
     "stackd.engine.state.sources.previous_release",
     "stackd.engine.state.volumes.outside_data:_unrecorded_containers",

@@ -45,6 +45,8 @@ from stackd.manager.ingress.answer_judge import AnswerJudge
 from stackd.manager.ingress.canary_judge import CanaryJudge
 from stackd.manager.ingress.certificates import RENEWAL_CHECK_SECONDS as CERTIFICATES_SECONDS
 from stackd.manager.ingress.certificates import CertificateReconciler
+from stackd.manager.ingress.dns_records import ProviderZones
+from stackd.manager.ingress.entry_dns.controller import EntryDnsKeeper
 from stackd.manager.jobs.scheduler import JobScheduler
 from stackd.manager.leader import LeaderRole
 from stackd.manager.notify.pull_requests import PullRequestPlans
@@ -160,6 +162,7 @@ class Manager:
             AnswerJudge(writer).controller,
             acme_orders.controller,
             acme_orders.renewal_controller,
+            EntryDnsKeeper(writer, ProviderZones(self._view, key.open_blob)).controller,
             VolumeBackupScheduler(writer, backups, clock).controller,
             TargetSurveyor(writer, backups).controller,
             CheckpointTaker(writer, backups).controller,

@@ -20,6 +20,8 @@ class IngressRequest(Message, frozen=True, kw_only=True):
     default_rule: str | None = None
     health_path: str | None = None
     keep_requests: bool | None = None
+    entry_dns_add: tuple[str, ...] = ()
+    entry_dns_remove: tuple[str, ...] = ()
 
 
 class ClusterRequest(Message, frozen=True, kw_only=True):

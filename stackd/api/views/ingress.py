@@ -18,6 +18,36 @@ class IngressSettingsView(View, frozen=True, kw_only=True):
     health_path: str = ""
     keep_requests: bool | None = None
     """None if the leader is too old to keep any."""
+    entry_dns: tuple[str, ...] = ()
+    """The DNS names whose records follow the entry nodes."""
+
+
+class EntryRecordView(View, frozen=True, kw_only=True):
+    """An A or AAAA record for an entry node. `published` is what the DNS provider last listed, and has been so `since` then.
+
+    `message` says why it should be withdrawn, or isn't added yet.
+    """
+
+    type: str
+    address: str
+    node: str
+    published: bool
+    since: str | None = None
+    message: str = ""
+
+
+class EntryNameView(View, frozen=True, kw_only=True):
+    """A DNS name whose records follow the entry nodes. One that is no longer `listed` is shown until it is cleaned up.
+
+    stackd leaves `other_addresses` alone. `error` is the reason why the last call to the DNS provider failed.
+    """
+
+    name: str
+    listed: bool
+    records: tuple[EntryRecordView, ...]
+    other_addresses: tuple[str, ...]
+    ttl_seconds: int
+    error: str = ""
 
 
 class RouteTrafficView(View, frozen=True, kw_only=True):

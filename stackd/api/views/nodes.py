@@ -63,3 +63,8 @@ class NodeView(View, frozen=True, kw_only=True):
     """The IP address at which other nodes reach its tasks."""
     awaited_moves: tuple[str, ...] = ()
     """The services that are leaving the drained node, and for which those that they depend on stay."""
+    public_addresses: tuple[str, ...] = ()
+    dns_wait: str = ""
+    """The step that DNS still needs to follow its availability, or "". It ends by itself."""
+    dns_warning: str = ""
+    """The reason why DNS may still send visitors to the drained node, or ""."""

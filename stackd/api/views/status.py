@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.views.base import View
-from stackd.api.views.ingress import NameView
+from stackd.api.views.ingress import EntryNameView, NameView
 from stackd.api.views.problems import ProblemView
 from stackd.api.views.services import StackView
 from stackd.api.views.sources import SourceView
@@ -66,3 +66,5 @@ class StatusView(View, frozen=True, kw_only=True):
     cluster_name: str = ""
     single_points: tuple[str, ...] | None = None
     """The kinds of `LossCostView` that the loss of some node would have, except `placement`. None with only one node."""
+    entry_dns: tuple[EntryNameView, ...] = ()
+    """The DNS records that follow the entry nodes."""

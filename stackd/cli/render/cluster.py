@@ -45,6 +45,7 @@ def _ingress(settings: IngressSettingsView | None) -> dict[str, str]:
         "Middlewares": ", ".join(settings.middlewares),
         "Default rule": settings.default_rule,
         "Health path": settings.health_path,
+        "Entry DNS": ", ".join(settings.entry_dns),
         "Access log": "on" if settings.access_log else "",
         "Keep requests": "off" if settings.keep_requests is False else "",
         "Header limit": f"{settings.header_limit // 1024} KiB"

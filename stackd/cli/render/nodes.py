@@ -69,6 +69,8 @@ def format_node(one: NodeView, now: Instant) -> str:
             "Manager status": one.manager_status.capitalize(),
             "Manager address": one.manager_address,
             "Address": one.address,
+            "Public address": ", ".join(one.public_addresses),
+            "DNS": "; ".join(filter(None, (one.dns_wait, one.dns_warning))),
             "Tasks": str(one.tasks),
             "Labels": _labels(one),
             "Executors": ", ".join(one.executors),

@@ -59,6 +59,7 @@ from stackd.engine.admit.commands.releases.removal import remove_service, remove
 from stackd.engine.admit.commands.releases.repairs import repair_stacks, report_healing_plan
 from stackd.engine.admit.commands.releases.retries import retry_services
 from stackd.engine.admit.commands.routes.certificates import put_certificates
+from stackd.engine.admit.commands.routes.entry_dns import put_entry_name
 from stackd.engine.admit.commands.services.answers import judge_answers
 from stackd.engine.admit.commands.services.canary import judge_canary
 from stackd.engine.admit.commands.services.content_updates import update_file
@@ -122,6 +123,7 @@ from stackd.engine.admit.inputs import (
     PauseService,
     PlaceBuild,
     PutCertificates,
+    PutEntryName,
     PutSource,
     PutUser,
     RaiseLevel,
@@ -404,6 +406,8 @@ def dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return request_hotfix_builds(draft, given)
         case PutCertificates():
             return put_certificates(draft, given)
+        case PutEntryName():
+            return put_entry_name(draft, given)
         case RecordSpelling():
             return record_spelling(draft, given)
         case PutUser():

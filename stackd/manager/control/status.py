@@ -32,7 +32,7 @@ from stackd.manager.core.writer import Writer
 from stackd.manager.deploy.data_gate import DataGate
 from stackd.manager.deploy.image_tags import TagResolver
 from stackd.manager.deploy.retries import retry_source
-from stackd.manager.ingress.dns_records import check_dns_provider
+from stackd.manager.ingress.dns_records import check_can_keep_addresses, check_dns_provider
 from stackd.manager.ingress.handlers import ingress_changes, updated_acme_settings
 from stackd.manager.sources.handlers.commit_results import find_source, focus_of
 from stackd.manager.views.applications.listing import application_views
@@ -224,6 +224,8 @@ class StatusHandlers:
         )
         if request.acme_dns and command.acme is not None and command.acme.email:
             await check_dns_provider(self._view, self._sealer.open_blob, command.acme)
+        if request.ingress is not None and request.ingress.entry_dns_add:
+            check_can_keep_addresses(command.acme or (cluster.acme if cluster is not None else None))
         await self._writer.execute(command)
         return views.cluster_view(self._view)
 

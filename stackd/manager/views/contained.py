@@ -222,7 +222,7 @@ class ContainedViews:
             node,
             "node",
             name,
-            lambda: node_view(self.view, node, leader=leader),
+            lambda: node_view(self.view, node, leader=leader, now=self.now),
             lambda error: placeholder(
                 NodeView,
                 id=node.id,

@@ -80,7 +80,7 @@ def _quorum_costs(view: View) -> Iterator[NodeCost]:
 def _entry_costs(view: View) -> Iterator[NodeCost]:
     ready = {node.id for node in view.ingress_nodes()} & {status.id for status in view.nodes_in(NodeState.READY)}
     if len(ready) == 1 and any(routes_of(view, service) for service in view.services.values()):
-        remedy = "run `stackd node update --entry on NODE`, and put a floating address or a load balancer in front of both"
+        remedy = "run `stackd node update --entry on NODE`, and reach both through DNS, a floating address or a load balancer"
         yield NodeCost(ready.pop(), LossCostView(kind="entry", effect=NO_OTHER_ENTRY, remedy=remedy))
 
 

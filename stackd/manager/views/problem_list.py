@@ -38,6 +38,7 @@ from stackd.manager.views.releases.restores import drill_problems
 from stackd.manager.views.remedies import data_rollback_step, fix_after_rollback
 from stackd.manager.views.routes.certificates import certificate_problems
 from stackd.manager.views.routes.dashboard_host import dashboard_problems
+from stackd.manager.views.routes.entry_dns import entry_dns_problems
 from stackd.manager.views.routes.ingress import name_problems
 from stackd.manager.views.services.auto_restores import AUTO_RESTORE, auto_restore_problems
 from stackd.manager.views.services.failures import link_failures
@@ -100,6 +101,7 @@ FINDERS = (
     Finder("placement", lambda view, _now: split_group_problems(view)),
     Finder("shared files", lambda view, _now: split_file_problems(view, view.services.values())),
     Finder("certificates", certificate_problems),
+    Finder("DNS records", entry_dns_problems),
     Finder("the dashboard", lambda view, _now: dashboard_problems(view)),
     Finder("webhooks", lambda view, _now: webhook_problems(view)),
     Finder("release tags", lambda view, _now: skipped_tag_problems(view)),

@@ -18,6 +18,7 @@ from stackd.manager.views.loss_costs import single_points
 from stackd.manager.views.overview import overview_of
 from stackd.manager.views.problem_list import list_problems
 from stackd.manager.views.releases.revisions import change_position, revision_label
+from stackd.manager.views.routes.entry_dns import entry_name_views
 from stackd.manager.views.routes.ingress import name_views
 from stackd.manager.views.services.problems import Troubles
 from stackd.manager.views.volumes.backups import backup_views, cluster_backup_view
@@ -67,6 +68,7 @@ def status_view(
         troubles=tuple(f"{one.what}: {one.why}" for one in problems if one.kind == "node"),
         problems=problems,
         names=names,
+        entry_dns=show.part("the DNS records", lambda: entry_name_views(view)),
         single_points=show.whole("the single points of failure", lambda: single_points(view), lambda _: None),
         cluster_backup=cluster_backup_view(view),
     )

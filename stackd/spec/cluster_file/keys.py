@@ -204,7 +204,7 @@ SETTINGS = _group(
         Key(
             "dns",
             Kind.TEXT,
-            "DNS provider for dns-01 and wildcard names, such as cloudflare (`off` to remove).",
+            "DNS provider for dns-01, wildcard names and --entry-dns-add, such as cloudflare (`off` to remove).",
             "--acme-dns",
             "PROVIDER",
             field="dns_provider",
@@ -267,6 +267,15 @@ SETTINGS = _group(
             "--health-path",
             "PATH",
         ),
+        Key(
+            "entry_dns",
+            Kind.TEXT,
+            "Keep the A and AAAA records of this name on the public addresses of the working entry nodes, through the "
+            "provider of --acme-dns (repeatable).",
+            "--entry-dns-add",
+            "NAME",
+            many=True,
+        ),
     ),
     _AGE_KEYS,
 )
@@ -283,6 +292,15 @@ NODES = _group(
         "given ports.",
         "--entry",
         "on|off|HTTP:HTTPS",
+    ),
+    Key(
+        "public_addresses",
+        Kind.TEXT,
+        "IP address at which visitors reach this entry node, for the DNS records that stackd keeps (repeatable; replaces the "
+        "current ones; `off` to remove them).",
+        "--public-address",
+        "ADDRESS",
+        many=True,
     ),
     _LABELS,
 )

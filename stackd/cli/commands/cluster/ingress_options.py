@@ -10,7 +10,8 @@ from typing import Any
 import click
 
 from stackd.api.control.cluster_settings import IngressRequest
-from stackd.base.errors import StackdError
+from stackd.api.views import ClusterView
+from stackd.base.errors import Refused, StackdError
 from stackd.cli.commands.key_options import key_option
 from stackd.spec.cluster_file.keys import SETTINGS
 from stackd.spec.diagnostics.problems import Problems
@@ -30,6 +31,13 @@ _OPTIONS = (
     key_option(SETTINGS["ingress"]["keep_requests"], default=None),
     key_option(SETTINGS["ingress"]["header_limit"], type=str),
     key_option(SETTINGS["ingress"]["health_path"]),
+    key_option(SETTINGS["ingress"]["entry_dns"]),
+    click.option(
+        "--entry-dns-rm",
+        multiple=True,
+        metavar="NAME",
+        help="Remove the entry nodes from this name's DNS records, except for its last address (repeatable).",
+    ),
 )
 
 
@@ -49,12 +57,21 @@ def ingress_options(command: Callable[..., None]) -> Callable[..., None]:
             middlewares=_read_middlewares(files) if files else None,
             default_rule=options.pop("default_rule"),
             health_path="" if health_path == "off" else health_path,
+            entry_dns_add=options.pop("entry_dns_add"),
+            entry_dns_remove=options.pop("entry_dns_rm"),
         )
         command(*arguments, **options, ingress=request if request != IngressRequest() else None)
 
     for option in reversed(_OPTIONS):
         run = option(run)
     return run
+
+
+def check_entry_dns_applied(request: IngressRequest | None, settings: ClusterView) -> None:
+    """Raise Refused if the leader has ignored `--entry-dns-add`, as one of the previous release does."""
+    if request is not None and request.entry_dns_add and not (settings.ingress and settings.ingress.entry_dns):
+        hint = "upgrade all managers; `stackd node ls -o wide` shows their versions"
+        raise Refused("cluster.upgrading", "--entry-dns-add needs a newer version of stackd on the leader", hint=hint)
 
 
 def _read_middlewares(files: tuple[str, ...]) -> dict[str, str]:

@@ -113,9 +113,11 @@ def _is_replicated_task(slot: str) -> bool:
 def drain_progress(daemon: Daemon, node: NodeView) -> tuple[str, bool]:
     """Return the progress of a node drain, and True once it is complete. Tasks that are still stopping count as remaining."""
     left = sum(task.state not in _TERMINAL_STATES for task in daemon.call(TASKS, ListRequest(node=node.id)).items)
-    if not left:
+    if not left and not node.dns_wait:
         return "drained", True
-    parts = [f"{count(left, 'task')} left"]
+    parts = [f"{count(left, 'task')} left"] if left else []
+    if node.dns_wait:
+        parts.append(node.dns_wait)
     if node.drain_waits_for:
         parts.append(f"waiting for the migration {', '.join(node.drain_waits_for)} (--force interrupts it)")
     if node.awaited_members:

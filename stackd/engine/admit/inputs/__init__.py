@@ -18,6 +18,7 @@ from stackd.engine.admit.inputs.cluster import *
 from stackd.engine.admit.inputs.cluster_file import *
 from stackd.engine.admit.inputs.data_identity import *
 from stackd.engine.admit.inputs.data_operations import *
+from stackd.engine.admit.inputs.entry_dns import *
 from stackd.engine.admit.inputs.images import *
 from stackd.engine.admit.inputs.keys import *
 from stackd.engine.admit.inputs.mirrors import *

@@ -38,6 +38,7 @@ from stackd.engine.admit.inputs.data_identity import (
     ReportUpkeep,
 )
 from stackd.engine.admit.inputs.data_operations import ReportCheckpoint, ReportDataRollback, ReportRehearsal, RestoreInput
+from stackd.engine.admit.inputs.entry_dns import PutEntryName
 from stackd.engine.admit.inputs.images import SetImages, SetLogin
 from stackd.engine.admit.inputs.keys import AddFileKey, ChangeEnvironmentKey
 from stackd.engine.admit.inputs.mirrors import ReportMirrors
@@ -201,6 +202,7 @@ Input = (
     | RestartVolumeUsers
     | HoldCopy
     | PutCertificates
+    | PutEntryName
     | MoveVolumes
 )
 

@@ -131,6 +131,7 @@ class EntryCommands:
             case "ingress":
                 fields = fields_for(inputs.IngressChanges, SETTINGS[name], value)
                 fields |= {"middlewares": _middlewares(value["middlewares"]), "trust": value["trusted_proxies"]}
+                fields |= {"entry_dns_add": value["entry_dns"], "entry_dns_remove": self._cluster.ingress.entry_dns}
                 return {"ingress": inputs.IngressChanges(distrust=self._cluster.ingress.trusted_proxies, **fields)}
             case _:
                 return {SETTINGS[name].field or name: value}

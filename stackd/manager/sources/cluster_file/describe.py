@@ -9,8 +9,9 @@ from typing import Any
 from stackd.base.ids import NodeId
 from stackd.base.records import Pairs
 from stackd.base.time import Instant
-from stackd.engine.state.model import ENTRY_LABEL, Config, Node, Secret, Source, User
+from stackd.engine.state.model import ENTRY_LABEL, PUBLIC_ADDRESS_LABEL, Config, Node, Secret, Source, User
 from stackd.engine.state.model.environment_keys import EnvironmentKey
+from stackd.engine.state.routes.entry_dns import public_addresses
 from stackd.engine.state.routes.lookups import DEFAULT_INGRESS_PORTS, ingress_ports
 from stackd.engine.state.sources.cluster_file_entries import stored_entries
 from stackd.engine.state.values import Acme, BackupTarget, FileKey, IngressSettings, SealedLogin
@@ -37,7 +38,8 @@ def describe_labels(labels: Pairs) -> dict[str, Any]:
     """Return the entry of a node with these labels."""
     ports = ingress_ports(Node(id=NodeId(""), created_at=Instant(0), labels=labels))
     entry = "" if ports is None else "on" if ports == DEFAULT_INGRESS_PORTS else f"{ports[0]}:{ports[1]}"
-    return _group(NODES, entry=entry, labels=tuple(one for one in labels if one[0] != ENTRY_LABEL))
+    others = tuple(one for one in labels if one[0] not in (ENTRY_LABEL, PUBLIC_ADDRESS_LABEL))
+    return _group(NODES, entry=entry, public_addresses=public_addresses(labels), labels=others)
 
 
 def _describe(view: View, sealer: BlobSealer, key: Key, stored: Any) -> Any:

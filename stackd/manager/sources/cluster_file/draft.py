@@ -19,7 +19,7 @@ from stackd.base.errors import Forbidden, Position, Problem, SpecErrors, StackdE
 from stackd.base.records import pairs
 from stackd.engine.admit.inputs import ClusterChanges, DeployCommit, Input, Rejected, StageContent
 from stackd.engine.forecast import ForecastRun, TaskTimings
-from stackd.engine.state.model import ENTRY_LABEL, Blob, Source
+from stackd.engine.state.model import ENTRY_LABEL, PUBLIC_ADDRESS_LABEL, Blob, Source
 from stackd.engine.state.model.cluster_file import DeclaredNode
 from stackd.engine.state.sources.cluster_file_entries import declaration, fingerprints, stored_entries, unbound_nodes
 from stackd.engine.state.store import Store
@@ -196,6 +196,8 @@ def _in_order(entries: Entries) -> list[str]:
 
 def _declared_node(name: str, value: Any) -> DeclaredNode:
     labels = dict(value["labels"]) | ({ENTRY_LABEL: value["entry"]} if value["entry"] else {})
+    if value["public_addresses"]:
+        labels[PUBLIC_ADDRESS_LABEL] = ",".join(value["public_addresses"])
     return DeclaredNode(name=name, labels=pairs(labels), role=Role(value["role"]), listed_id=value["id"])
 
 

@@ -12,6 +12,7 @@ from stackd.api.views.problems import Remedies
 from stackd.base.versions import describe_outdated, upgrade_hint
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.nodes.versions import is_outdated
+from stackd.engine.state.routes.entry_dns import entry_names, public_addresses
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values import NodeState
 from stackd.engine.state.view import View
@@ -97,4 +98,8 @@ def _effect_of_down_node(view: View, status: NodeStatus) -> str:
     node, effect = view.nodes.get(status.id), "its tasks are rescheduled to other nodes where possible"
     if node is None or ENTRY_LABEL not in dict(node.labels):
         return effect
+    if (names := entry_names(view)) and (addresses := public_addresses(node.labels)):
+        if left := [row.name for row in names if any(record.address in addresses for record in row.published)]:
+            return f"{effect}; it is an entry node, so requests may fail while it is in the DNS records of {', '.join(left)}"
+        return f"{effect}; it is an entry node, and was withdrawn from the DNS records that stackd keeps"
     return f"{effect}; it is an entry node, so requests to its address {status.address} may fail until DNS points elsewhere"

@@ -207,6 +207,7 @@ def test_every_command_with_a_sender_leaves_an_audit_event_that_names_the_sender
 
 def test_only_status_reports_and_internal_commands_carry_no_sender_identity() -> None:
     internal = {inputs.StageContent, inputs.AdmitNode, inputs.FinishRootRotation, inputs.PutCertificates}
+    internal |= {inputs.PutEntryName}
     internal |= {inputs.RecordSpelling, inputs.HoldCopy}  # they only accompany a command that has a sender
     anonymous = {kind for kind in get_args(inputs.Input) if "principal" not in kind.__struct_fields__}
     assert anonymous - set(inputs.OBSERVATIONS) == internal

@@ -27,7 +27,7 @@ def options_in(key):
 @pytest.mark.parametrize(
     ("command", "section", "only_typed"),
     [
-        (update, SETTINGS, {"--autolock", "--allow-rm", "--trusted-proxy-rm"}),
+        (update, SETTINGS, {"--autolock", "--allow-rm", "--trusted-proxy-rm", "--entry-dns-rm"}),
         (add, SOURCES, {"name", "--git", "--dir", "--node", "--detach"}),
     ],
 )

@@ -23,10 +23,11 @@ settings:
   log_retention: 30d
   log_max_size: 5g
   acme: {{email: ops@example.test, eab_kid: k1, eab_key: ./word.enc, challenge: dns-01, dns: cloudflare, dns_secret: chat}}
-  ingress: {{trusted_proxies: [192.0.2.7], access_log: true, header_limit: 64k, middlewares: ./middlewares.txt}}
+  ingress:
+    {{trusted_proxies: [192.0.2.7], access_log: true, header_limit: 64k, middlewares: ./middlewares.txt, entry_dns: [A.test]}}
   age_keys: ./stack.enc
 nodes:
-  east: {{id: {NODE}, entry: true, labels: {{disk: ssd, version: 1.10}}}}
+  east: {{id: {NODE}, entry: true, public_addresses: ["2001:DB8::7", 203.0.113.7], labels: {{disk: ssd, version: 1.10}}}}
   west: {{role: manager, entry: "8080:8443"}}
 secrets:
   chat: {{file: ./binary.enc, labels: {{team: ops}}}}

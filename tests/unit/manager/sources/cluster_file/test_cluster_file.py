@@ -18,6 +18,7 @@ from stackd.base.levels import OLDEST_LEVEL
 from stackd.engine.admit import inputs
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.state.model import Node
+from stackd.engine.state.routes.entry_dns import public_addresses
 from stackd.engine.state.values import Role, UserRole
 from stackd.engine.state.view import View
 from stackd.manager.sources.commit import SourceCommit
@@ -59,7 +60,8 @@ def test_an_export_changes_nothing_in_its_cluster_and_reproduces_it_in_another()
         assert cluster.view.sources["other"].ref == "tags:v* >=1.2, <2"
         stored = cluster.view.cluster
         assert (stored.history_limit, stored.allowed, stored.acme.dns_provider) == (7, ("/data", "/srv"), "cloudflare")
-        assert dict(cluster.view.nodes.get(NODE).labels) == {"disk": "ssd", "version": "1.10", "stackd.entry": "on"}
+        own = {"stackd.entry": "on", "stackd.public-address": "2001:DB8::7,203.0.113.7"}
+        assert dict(cluster.view.nodes.get(NODE).labels) == {"disk": "ssd", "version": "1.10", **own}
         assert cluster.entries()["secrets.chat"]["file"] == b"\xff\0\r\n"
         await cluster.sync()
         assert cluster.view.cluster == stored
@@ -264,7 +266,7 @@ def test_a_plan_lists_entries_without_their_secrets():
     async def story(cluster):
         cluster.commit(FILES | {CLUSTER_FILE: EVERYTHING})
         plan = await cluster.plan()
-        assert {"+ create users.ann  (.stackd-cluster.yaml:35)", "    password: (hidden)"} <= set(plan.outline)
+        assert {"+ create users.ann  (.stackd-cluster.yaml:36)", "    password: (hidden)"} <= set(plan.outline)
         assert not any(secret in repr(plan) for secret in (WORD, STACK_KEY))
 
     play_managed(story)
@@ -336,6 +338,22 @@ def test_drift_names_the_command_that_undoes_it():
         await cluster.run(inputs.UpdateCluster, history_limit=9)
         hints = {problem.subject: problem.next for problem in cluster_file_problems(cluster.view)}
         assert "`stackd sync cluster` undoes it" in hints["settings.history"]
+
+    play_managed(story)
+
+
+def test_dns_names_and_public_addresses_follow_the_file():
+    async def story(cluster):
+        for names, addresses in ((["a.test", "b.test"], ["203.0.113.7", "203.0.113.8"]), (["b.test"], [])):
+            node = f"{{id: {NODE}, entry: true, public_addresses: {addresses}}}"
+            await cluster.declare(f"{{settings: {{ingress: {{entry_dns: {names}}}}}, nodes: {{east: {node}}}}}")
+            assert list(cluster.view.cluster.ingress.entry_dns) == names
+            assert list(public_addresses(cluster.view.nodes.get(NODE).labels)) == addresses
+        with pytest.raises(Forbidden, match="cannot be the public address"):
+            await cluster.declare("nodes: {west: {public_addresses: [localhost]}}")
+        older = patch.object(View, "supports", lambda _view, level: level <= OLDEST_LEVEL)
+        with older, pytest.raises(Forbidden, match="entry_dns needs a version"):
+            await cluster.declare("settings: {ingress: {entry_dns: [c.test]}}")
 
     play_managed(story)
 
