@@ -114,6 +114,7 @@ _CHECKS = {
     "root": _root,
     "docker": _docker,
     "net": _root,
+    "loop": lambda: _program("mkfs.ext4") or (None if Path("/dev/loop-control").exists() else "no loop devices"),
     "busybox": _busybox,
     "userns": _user_namespaces,
     "git": partial(_program, "git"),

@@ -164,7 +164,7 @@ class MirrorFiles:
         mirror.lookups.interrupt(reason)
         mirror.passes.interrupt(reason)
         for volume in self._table.volumes_of(mirror):
-            self._table.transfers[volume].interrupt(f"the mirror of volume {volume} has stopped serving on this node")
+            self._table.transfers(volume).interrupt(f"the mirror of volume {volume} has stopped serving on this node")
         self._publish(mirror)
 
     def _publish(self, mirror: LocalMirror) -> None:
@@ -243,7 +243,7 @@ class MirrorFiles:
 
 def _plan_of(mirror: LocalMirror) -> object:
     """Return the parts of an assignment on which a pass depends."""
-    order = None if mirror.assignment is None else mirror.assignment.order
+    order = mirror.order
     return mirror.listed, mirror.incoming, mirror.outgoing, order and (order.primary, order.size_bytes)
 
 

@@ -165,7 +165,7 @@ class Moves:
 
     async def _end_transfers(self, name: str) -> None:
         """End a volume's backup or restore, for which the stopped service would have to wait."""
-        transfers = self._table.transfers[name]
+        transfers = self._table.transfers(name)
         while transfers.is_active:
             transfers.interrupt(f"volume {name} is moving into or out of its mirror")
             await asyncio.sleep(_POLL_SECONDS)

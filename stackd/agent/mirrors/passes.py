@@ -43,14 +43,15 @@ class MirrorPass:
     async def run(self) -> None:
         """Do all that can be done now. Raises StackdError or OSError."""
         mirror = self._mirror
-        root = mirror.root
+        order = mirror.order
+        root = mirror.root if mirror.is_chosen or order is None else None  # any other copy is about to be unmounted
         has_junk = False
         if mirror.mount_point is not None:
             mirror.bound = await asyncio.to_thread(places.bound_volumes, mirror.mount_point)
         if root is not None:
             mirror.inside, mirror.arrived, has_junk = await in_helper(steps.survey, str(root))
-        if mirror.assignment is not None and mirror.assignment.order is not None:
-            await self._follow_list(is_primary=mirror.assignment.order.primary == self._table.node_id)
+        if order is not None:
+            await self._follow_list(is_primary=order.primary == self._table.node_id)
         if root is None or not mirror.is_chosen:
             mirror.error = ""
             return
@@ -78,6 +79,8 @@ class MirrorPass:
                 await self._memberships.set(name, Membership(mirror.name, Stage.INSIDE))
                 if mirror.mount_point is None and self._volumes.directory:
                     await self._move_aside(name)
+            elif stage is Stage.INSIDE and is_primary and not mirror.is_chosen:
+                continue  # a request to delete it has to wait for the filesystem
             elif name not in mirror.incoming or (stage is not Stage.ARRIVING and await self._is_plain(name)):
                 await self._let_go(name, stage)
 

@@ -67,8 +67,12 @@ def _renew(place: Path) -> None:
     """Replace a blocked directory, because deleting a mount point detaches what any other namespace has mounted on it."""
     if not is_blocked(place):
         return
-    remove_tree(place)
-    place.mkdir(mode=0o755)
+    for entry in place.iterdir():
+        if not entry.is_dir():
+            entry.unlink()
+    with suppress(OSError):  # somebody has put a directory there
+        place.rmdir()
+    place.mkdir(mode=0o755, exist_ok=True)
     (place / DATA).symlink_to(_NOWHERE)
 
 

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Iterable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from stackd.agent.mirrors.memberships import Membership, Memberships, Stage
 from stackd.base.errors import Retry, StackdError, TaskFault
 from stackd.base.ids import NodeId
-from stackd.engine.state.values.mirrors import MirrorAssignment
+from stackd.engine.state.values.mirrors import MirrorAssignment, MirrorOrder
 
 
 class Contents(NamedTuple):
@@ -115,6 +115,10 @@ class LocalMirror:
         return self.mount_point if self.is_serving else None
 
     @property
+    def order(self) -> MirrorOrder | None:
+        return None if self.assignment is None else self.assignment.order
+
+    @property
     def listed(self) -> tuple[str, ...]:
         return () if self.assignment is None else self.assignment.volumes
 
@@ -136,8 +140,11 @@ class MirrorTable:
         self.node_id = node_id
         self.mirrors: dict[str, LocalMirror] = {}
         self.memberships = Memberships(file)
-        self.transfers: defaultdict[str, Interruptions] = defaultdict(Interruptions)
-        """The backups and restores of each volume."""
+        self._transfers: WeakValueDictionary[str, Interruptions] = WeakValueDictionary()
+
+    def transfers(self, volume: str) -> Interruptions:
+        """Return the backups and restores of a volume."""
+        return self._transfers.setdefault(volume, Interruptions())
 
     @property
     def is_empty(self) -> bool:
@@ -160,7 +167,7 @@ class MirrorTable:
         """Describe a mirror's volumes. An unlisted one may be outdated, so it counts only while the cluster has no list."""
         present = {*mirror.inside, *mirror.arrived}
         volumes = {name for name in present if name in mirror.listed or self.has_arrived(mirror, name)} | mirror.accepted
-        if mirror.assignment is None or mirror.assignment.order is None:
+        if mirror.order is None:
             volumes.update(mirror.inside)
         moved_out = (name for name in mirror.outgoing if self.memberships.stage_of(name) is Stage.MOVED_OUT)
         error = mirror.error or ("" if mirror.failed_move is None else mirror.failed_move.error)
@@ -189,7 +196,7 @@ class MirrorTable:
         stage = self.memberships.stage_of(volume)
         if mirror is None and stage is None and not is_mirrored:
             return moving_in if any(self._must_move_in(one, volume) for one in self.mirrors.values()) else ""
-        if mirror is None or mirror.assignment is None or mirror.assignment.order is None:
+        if mirror is None or mirror.order is None:
             return f"a manager's order about the mirror of volume {volume}"
         if stage is Stage.MOVED_OUT or (volume in mirror.outgoing and mirror.failed_move is None):
             return f"volume {volume} to be copied out of its mirror"

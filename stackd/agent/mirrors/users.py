@@ -126,7 +126,8 @@ def _tail(path: str, length: int) -> tuple[str, ...]:
 
 def _contained_with(users: set[int], pids: Sequence[int]) -> set[int]:
     """Return all processes of the containers whose first process is a user. It can't end them while it hangs."""
-    namespaces = {_namespace(pid, "pid") for pid in users if _status(pid).get("NSpid", "").endswith("\t1")} - {""}
+    namespaces = {_namespace(pid, "pid") for pid in users if _status(pid).get("NSpid", "").endswith("\t1")}
+    namespaces -= {"", _namespace("self", "pid")}
     return {pid for pid in pids if _namespace(pid, "pid") in namespaces}
 
 

@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 
 NO_ROOM = "agent.mirror.no_room"
 
-LISTING_SECONDS = 2.0
+LISTING_SECONDS = 3.0
 """Time after which a listing goes on without a mirror, which may have frozen just now."""
 
 
@@ -81,8 +81,9 @@ class NodeVolumes:
         mirrored = self.table.mirrored_names()
         others = [name for name in names if name not in mirrored]
         found = await self.plain.find_volumes(others, with_marked=with_marked, without={*mirrored, *without})
-        for mirror_names in self._by_mirror(mirrored.intersection(names)):
-            found += await (self._inspect_or_omit(mirror_names) if with_marked else self._inspect(mirror_names))
+        inspect = self._inspect_or_omit if with_marked else self._inspect
+        for copies in await asyncio.gather(*map(inspect, self._by_mirror(mirrored.intersection(names)))):
+            found += copies
         if self.table.mirrored_names() != mirrored:
             raise unavailable("a volume has joined or left a mirror during its inspection")
         return sorted(found, key=lambda copy: copy.name)
@@ -145,7 +146,8 @@ class NodeVolumes:
     async def remove_volume(self, name: str) -> None:
         """Delete the executor's volume, and data that a mirror no longer lists. A listed volume goes only with its mirror."""
         mirror = self.table.mirror_of(name)
-        if mirror is not None and (name in mirror.bound or name in mirror.incoming or mirror.is_chosen):
+        is_primary = mirror is not None and mirror.order is not None and mirror.order.primary == self.table.node_id
+        if is_primary or (mirror is not None and name in mirror.bound):
             raise unavailable(f"volume {name} is still in its mirror")
         for other in list(self.table.mirrors.values()):
             if other.is_chosen and other.root is not None and name in other.inside and name not in other.incoming:
@@ -189,7 +191,7 @@ class NodeVolumes:
         """Run a backup or restore, which ends with TaskFault if one of its volumes moves or its mirror leaves this node."""
         async with AsyncExitStack() as blocks:
             for name in names:
-                await blocks.enter_async_context(self.table.transfers[name].block())
+                await blocks.enter_async_context(self.table.transfers(name).block())
             yield
 
     @asynccontextmanager

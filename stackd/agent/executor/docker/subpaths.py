@@ -48,7 +48,7 @@ async def _bound(mount: Mount, engine: DockerEngine) -> Mount:
     folder = await DockerVolumes(engine).volume_folder(mount.source, make=True)
     assert folder is not None
     mark = folder.with_name(_MARK)
-    is_mirrored = not os.access(folder.parent, os.W_OK)  # it takes no mark here, and another node's engine may be older
+    is_mirrored = os.statvfs(folder.parent).f_flag & os.ST_RDONLY  # it takes no mark, so it always counts as marked
     if engine.api >= SUBPATH_API and not is_mirrored and not mark.exists():
         return mount
     try:

@@ -161,7 +161,9 @@ def measure(sources: list[str], target: str) -> tuple[int, int]:
 
 def remove_tree(path: Path) -> None:
     if path.exists():
-        _run_or_raise("rm", "--recursive", "--force", "--one-file-system", "--", str(path))
+        import shutil  # like `subprocess`, it would slow down the start of the frequent steps
+
+        shutil.rmtree(path)
 
 
 def _new_work(root: str) -> Path:
@@ -181,19 +183,15 @@ def _commit(root: str, staged: Path, target: Path) -> None:
 
 def _copy_tree(source: Path, target: Path) -> None:
     """Copy a directory with its owners, modes, times, links, attributes and holes. `--archive` alone may drop attributes."""
-    _run_or_raise("cp", "--archive", "--preserve=xattr", "--no-target-directory", "--", str(source), str(target))
-
-
-def _run_or_raise(*command: str) -> None:
-    code, output = _run(*command)
+    code, output = _run("cp", "--archive", "--preserve=xattr", "--no-target-directory", "--", str(source), str(target))
     if code and os.strerror(errno.ENOSPC) in output:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
     if code:
-        raise OSError(output.partition("\n")[0] or f"{command[0]} exited with code {code}")
+        raise OSError(output.partition("\n")[0] or f"cp exited with code {code}")
 
 
 def _run(*command: str) -> tuple[int, str]:
-    import subprocess  # it would double the start of the frequent steps
+    import subprocess
 
     environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C"}
     done = subprocess.run(
