@@ -142,8 +142,11 @@ class MirrorFiles:
             worker = self._workers.pop(name)
             worker.cancel()
             await asyncio.wait([worker])
-        for volume in self._table.memberships.volumes_of(name):
-            await self._volumes.forget(volume)
+        try:
+            for volume in self._table.memberships.volumes_of(name):
+                await self._volumes.forget(volume)
+        except StackdError as error:
+            raise OSError(error.message) from error
         self._tasks.follow_mirrors()
 
     def _mirror(self, name: str) -> LocalMirror:

@@ -8,6 +8,7 @@ import itertools
 import os
 import signal
 import sys
+import threading
 import traceback
 from pathlib import Path
 from types import SimpleNamespace
@@ -88,8 +89,8 @@ class Bench:
                 change()
 
         def change():
-            if next(changes) == dies_at:
-                os.kill(os.getpid(), signal.SIGKILL)
+            if os.getpid() == daemon and next(changes) == dies_at:
+                os.kill(daemon, signal.SIGKILL)
 
         for module in (moves, passes, volumes):
             module.in_helper = in_this_process
@@ -97,9 +98,10 @@ class Bench:
         host.volume_folder = lambda name, make: ProcessHost.volume_folder(host, name, make=make)
         host.remove_volume = lambda name: ProcessHost.remove_volume(host, name)
         tasks = SimpleNamespace(has_lease=True, has_mounted=lambda _: False, follow_mirrors=bool)
+        daemon = os.getpid()
         changes = itertools.count(1)
         sys.addaudithook(lambda event, _: change() if event in CHANGES else None)
-        sys.setprofile(count)
+        threading.setprofile_all_threads(count)
         async with asyncio.TaskGroup() as group:
             self.volumes = NodeVolumes(ProcessVolumes(host), self.table())
             self.files = MirrorFiles(self.volumes, tasks, group)
@@ -112,16 +114,20 @@ class Bench:
         self.files.assign([an_assignment_of_mirror(**LISTS[self.listed.read_text()])])
         self.files.follow(MIRROR, ALONE, SERVING, self.mirror.path)
 
+    async def until(self, is_done):
+        await until(lambda: is_done() or self.files.contents(MIRROR).error, "it has settled")
+        assert not self.files.contents(MIRROR).error
+
     async def settle(self):
         """Play the leader until a task could start."""
         self.assign()
         if self.listed.read_text() == "incoming":
-            await until(lambda: self.files.contents(MIRROR).volumes, "it has arrived")
+            await self.until(lambda: self.files.contents(MIRROR).volumes)
             self.assign("mirrored")
         if self.listed.read_text() == "outgoing":
-            await until(lambda: self.files.contents(MIRROR).moved_out, "it has left")
+            await self.until(lambda: self.files.contents(MIRROR).moved_out)
             self.assign("plain")
-        await until(lambda: not self.volumes.table.obstacle([VOLUME], ()), "a task could start")
+        await self.until(lambda: not self.volumes.table.obstacle([VOLUME], ()))
 
     def suffer(self, fault):
         if fault != "kill":
