@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from stackd.agent.executor.monitor.rootfs.mountinfo import mounts
-from tests.support.hosts.dockerd import PATH
+from tests.support.hosts.dockerd import PATH, wait_until
 
 _FREEZE, _THAW, _SHUT_DOWN = 0xC0045877, 0xC0045878, 0x8004587D
 _FLUSH_JOURNAL, _FLUSH_NOTHING = 1, 2
@@ -28,6 +28,7 @@ class LoopDisk:
         self.device = _run("losetup", "--find", "--show", str(image)).strip()
 
     def mount(self) -> None:
+        wait_until(lambda: not self.is_busy, 30, "the previous mount is still in use")  # it would be reused as it is
         self.path.mkdir(parents=True, exist_ok=True)
         _run("mount", "-t", "ext4", self.device, str(self.path))
 
@@ -65,6 +66,8 @@ class LoopDisk:
         number = os.stat(self.device).st_rdev
         while found := [mount.path for mount in mounts() if mount.device == number]:
             _run("umount", "--lazy", found[-1])
+        with contextlib.suppress(FileNotFoundError):
+            self.path.rmdir()  # the namespaces of other tests may have inherited the mount
 
     def _control(self, request: int, argument: int = 0) -> None:
         descriptor = os.open(self.path, os.O_RDONLY)
