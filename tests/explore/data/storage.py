@@ -41,7 +41,7 @@ class MemoryTarget:
         return {
             "tests.support.simulator.node.HostOptions": partial(HostOptions, cache=Path("unused")),
             "tests.support.simulator.executor.FakeVolumes.volume_folder": _volume_folder,
-            "stackd.agent.tasks.volume_inventory.write_writers": lambda *_: None,  # the agent's saved state has them too
+            "stackd.agent.mirrors.volumes.write_writers": lambda *_: None,  # the agent's saved state has them too
             "stackd.agent.node_describer.is_installed": lambda: True,
             "stackd.backup.restic.Restic": lambda *_: nullcontext(self),
             "stackd.agent.volumes.requests.time": SimpleNamespace(time_ns=self._clock.now),
