@@ -191,10 +191,10 @@ class MirrorFiles:
     async def _kill_for_lease(self, mirror: LocalMirror, mount_point: Path) -> None:
         while mirror.is_frozen:
             try:
-                await self._kill(mirror, mount_point, "its mirror was frozen, and this node was cut off from the cluster")
+                await self._kill(mirror, mount_point, "its mirror took no writes, and this node was cut off from the cluster")
                 return
             except OSError as error:
-                log.warning("failed to kill the users of a frozen mirror: mirror=%s error=%s", mirror.name, error)
+                log.warning("failed to kill the users of a mirror: mirror=%s error=%s", mirror.name, error)
             await asyncio.sleep(RETRY_FIRST_SECONDS)
 
     async def _kill(self, mirror: LocalMirror, mount_point: Path, reason: str) -> None:

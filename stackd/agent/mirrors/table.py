@@ -1,4 +1,4 @@
-"""What a node knows of its mirrors and their volumes, and which tasks may therefore start. It does no I/O of its own."""
+"""A node's knowledge of its mirrors and their volumes, which decides whether a task may start."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def describe_error(error: StackdError | OSError) -> str:
 
 
 class FailedMove(NamedTuple):
-    """Why the last move in or out has failed. `retry_at` is a monotonic time."""
+    """The failure of the last move in or out. `retry_at` is a monotonic time."""
 
     error: str
     retry_at: float
@@ -98,7 +98,7 @@ class LocalMirror:
     due: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the mirror needs a pass."""
     changing: asyncio.Lock = field(default_factory=asyncio.Lock)
-    """Held by whoever changes the binds or uses `work`."""
+    """Held during each change of the binds, and each use of `work`."""
     passes: Interruptions = field(default_factory=Interruptions)
     lookups: Interruptions = field(default_factory=Interruptions)
     """The short calls, which must not wait for the end of a freeze."""
@@ -203,7 +203,7 @@ class MirrorTable:
         if volume not in mirror.listed:
             return moving_in if volume in mirror.incoming else f"volume {volume} to leave its mirror"
         if mirror.is_frozen:
-            return f"the frozen mirror of volume {volume} to resume"
+            return f"the mirror of volume {volume} to take writes again"
         if not mirror.is_chosen:
             return f"this node to serve the mirror of volume {volume}"
         if volume not in mirror.bound or stage is not Stage.INSIDE:

@@ -117,7 +117,7 @@ def test_task_needs_its_lease_only_while_its_writes_are_frozen(node):
         node.order(ALONE, FROZEN, volumes=(node.volume,))
 
         await reaches(task, TaskState.FAILED)
-        assert task.status.error == "killed because its mirror was frozen, and this node was cut off from the cluster"
+        assert task.status.error == "killed because its mirror took no writes, and this node was cut off from the cluster"
 
         node.tasks.unfence()
         await node.serve()
@@ -149,7 +149,7 @@ def test_freeze_that_the_node_has_not_noticed_blocks_only_the_starts_on_that_mir
 
             with pytest.raises(TaskFault, match="stopped serving"):
                 await marking
-            await waits_for(task, "waiting for the frozen mirror")
+            await waits_for(task, "to take writes again")
         await node.serve()
         await reaches(task, TaskState.COMPLETE)
 
