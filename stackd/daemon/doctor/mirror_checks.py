@@ -20,7 +20,7 @@ def check_mirrors(facts: HostFacts) -> Iterator[Finding]:
         if mirrors.has_copies:
             yield Finding(name=_NAME, level=Level.PROBLEM, message=message, remedy=mirrors.hint)
         else:
-            yield Finding(name=_NAME, level=Level.OK, message=f"{message}. If it should, {mirrors.hint}")
+            yield Finding(name=_NAME, level=Level.OK, message=message)
     elif mirrors.has_copies and mirrors.kernel_without_drbd:
         kernel = mirrors.kernel_without_drbd
         yield Finding(

@@ -298,6 +298,21 @@ def planned_switch(old, new):
     assert old.has("switched")
 
 
+def frozen_unmount(primary, second):
+    """An unmount that a lost link has blocked delays no step, and ends once the writes resume."""
+    make_whole(primary, second)
+    second.disconnect()
+    primary.wait_for(is_frozen=True)
+    primary.start_unmount()
+    primary.wait_for(is_mounted=False, is_primary=True)
+    primary.disconnect()
+    assert primary.run("pgrep umount")
+    primary.resume()
+    primary.mount()
+    primary.expect(is_frozen=False, is_mounted=True)
+    assert primary.has("first")
+
+
 def failed_primary_disk(primary, second):
     """The writes go on, the secondary begins a generation, and the diskless primary stays frozen once the link is cut."""
     make_whole(primary, second)
@@ -425,6 +440,7 @@ CASES = {
         lost_link,
         failover,
         planned_switch,
+        frozen_unmount,
         failed_primary_disk,
         failed_second_disk,
         wrong_direction,

@@ -26,7 +26,12 @@ def main():
         device.files.directory.mkdir(parents=True, exist_ok=True)
         device.files.reserve(size_bytes, threading.Event())
 
-    others = {"reserve": reserve, "count_events": lambda: len(changes), "obstacle": Host(DIRECTORY).obstacle}
+    others = {
+        "reserve": reserve,
+        "count_events": lambda: len(changes),
+        "obstacle": Host(DIRECTORY).obstacle,
+        "start_unmount": lambda: threading.Thread(target=device.unmount).start(),
+    }
     for line in sys.stdin:
         name, *arguments = json.loads(line)
         try:
