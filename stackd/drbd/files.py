@@ -23,7 +23,7 @@ METADATA_BYTES = 65 * MIB
 """Enough for 2 TiB of data. The size is fixed, because drbdmeta doesn't recognize metadata whose file has grown."""
 
 SPARE_BYTES = 128 * MIB
-"""What a copy leaves free, so that its node can go on working."""
+"""The space that a copy leaves free, so that its node can go on working."""
 
 _BLOCK_BYTES = 4096
 _CHUNK_BYTES = 4 * MIB

@@ -13,10 +13,12 @@ from pathlib import Path
 from stackd.drbd.programs import Run
 
 _FEATURES = (
-    "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,"
+    "none,has_journal,ext_attr,meta_bg,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,"
     "dir_nlink,extra_isize,metadata_csum"
 )
-"""They are listed, because a newer host's defaults might not mount on the other node."""
+"""They are listed, because a newer host's defaults might not mount on the other node. Without `meta_bg`, growing would zero
+blocks through the device.
+"""
 
 
 def make(run: Run, device: Path) -> None:

@@ -1,4 +1,4 @@
-"""Whether this host can hold copies of mirrors, and the preparation of its kernel. The checks only read files."""
+"""Checks whether this host can hold copies of mirrors, and prepares its kernel. The checks only read files."""
 
 from __future__ import annotations
 

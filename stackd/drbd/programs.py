@@ -24,7 +24,7 @@ class Run(Protocol):
 def holding(lock: Path) -> Iterator[Run]:
     """Wait for a lock, and yield the function that runs programs under it.
 
-    The programs inherit the lock, so whoever gets it next knows that they have ended. They have no time limit: one that hangs
+    The programs inherit the lock, so its next holder knows that they have ended. They have no time limit: one that hangs
     does so in the kernel, where a signal would not stop it from taking effect later.
     """
     lock.parent.mkdir(mode=0o700, parents=True, exist_ok=True)

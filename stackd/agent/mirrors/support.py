@@ -1,4 +1,4 @@
-"""What a node's description says about its ability to hold copies of mirrors."""
+"""Describes a node's ability to hold copies of mirrors."""
 
 from __future__ import annotations
 

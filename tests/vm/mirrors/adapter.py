@@ -413,6 +413,14 @@ def growth(primary, second):
     second.reset(NUMBER, SIZE + 32 * MIB)
     catch_up(primary, second)
     assert primary.has("first")
+
+    # Once it has been connected, the device offers to zero blocks. The filesystem's second group begins at 128 MiB.
+    primary.disconnect()
+    primary.resume()
+    primary.reserve(160 * MIB)
+    primary.grow(160 * MIB)
+    primary.fill_device()
+    primary.run(f"dd if=/dev/zero of={ROOT}/large bs=1M count=120 conv=fsync status=none")
     assert primary.unwritten_blocks() == second.unwritten_blocks() == ""
 
 
