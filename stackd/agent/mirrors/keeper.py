@@ -223,6 +223,8 @@ class CopyKeeper:
         """
         if action is Action.CONNECT:
             return False
+        if self._is_leaving and copy.is_attached:
+            return False  # the leader could choose this copy just before it goes away
         if action is Action.DISCONNECT:
             return self._attempts.has_failed(WORK[action])
         return not (self.is_host_stopping and leaving.would_invite_link(self.order, copy))

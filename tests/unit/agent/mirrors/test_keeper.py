@@ -252,6 +252,19 @@ async def test_shutdown_of_the_primary_lets_the_leader_switch_and_invites_no_new
 
 
 @on_pair
+async def test_primary_that_is_letting_go_is_not_chosen_again(pair, a, b):
+    await pair.reach(WHOLE, a)
+    pair.patch(node_module, "SWITCH_SECONDS", 0)
+    a.hold("tear_down")
+    shutdown = asyncio.create_task(a.mirrors.stop_for_host(lambda: True))
+    await until(lambda: "tear_down" in a.calls and pair.order.phase is not WHOLE)
+    await asyncio.sleep(0.05)
+    a.let_go("tear_down")
+    await shutdown
+    assert pair.order.primary == "b"
+
+
+@on_pair
 async def test_shutdown_of_the_secondary_lets_the_primary_go_on_alone(pair, a, b):
     await whole_with_task(pair)
     assert await b.mirrors.stop_for_host(lambda: True) == ()
