@@ -34,11 +34,11 @@ zone:
 
 @contextmanager
 def knot(host, folder):
-    """Serve example.com inside `host`, also at its own address and at the one that resolv.conf names."""
+    """Serve example.com inside `host`, also at the address that resolv.conf names."""
     resolver = host_resolvers()[0]
     host.run("ip", "address", "replace", resolver, "dev", "lo")
     (folder / "example.zone").write_text(ZONE)
-    (folder / "knot.conf").write_text(CONFIG.format(folder=folder, addresses=f"{SERVER}, {resolver}, {host.address}", key=KEY))
+    (folder / "knot.conf").write_text(CONFIG.format(folder=folder, addresses=f"{SERVER}, {resolver}", key=KEY))
     with subprocess.Popen([*host.enter, "knotd", "--config", str(folder / "knot.conf")]) as process:
         try:
             yield
