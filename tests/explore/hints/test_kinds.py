@@ -12,6 +12,7 @@ ROOT = Path(__file__).parents[3]
 FOLLOWED_ELSEWHERE = {
     "certificate": "tests/age/test_expiry.py",
     "disk": "tests/integration/node/test_upkeep.py",
+    "dns": "tests/integration/ingress/test_entry_dns.py",
     "file-conflict": "tests/integration/node/test_writable_git_folders.py",
     "needed-stack": "tests/explore/test_needed_stacks.py",
     "outside-volumes": "tests/integration/node/test_files_outside_volumes.py",

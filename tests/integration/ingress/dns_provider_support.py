@@ -33,12 +33,13 @@ zone:
 
 
 @contextmanager
-def knot(host, folder):
-    """Serve example.com inside `host`, also at the address that resolv.conf names."""
+def knot(host, folder, *further):
+    """Serve example.com inside `host`, also at the address that resolv.conf names, and at the `further` ones."""
     resolver = host_resolvers()[0]
     host.run("ip", "address", "replace", resolver, "dev", "lo")
     (folder / "example.zone").write_text(ZONE)
-    (folder / "knot.conf").write_text(CONFIG.format(folder=folder, addresses=f"{SERVER}, {resolver}", key=KEY))
+    addresses = ", ".join((SERVER, resolver, *further))
+    (folder / "knot.conf").write_text(CONFIG.format(folder=folder, addresses=addresses, key=KEY))
     with subprocess.Popen([*host.enter, "knotd", "--config", str(folder / "knot.conf")]) as process:
         try:
             yield

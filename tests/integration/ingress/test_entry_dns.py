@@ -67,7 +67,7 @@ class NameServer:
 
 @contextmanager
 def name_server(host, folder):
-    with knot(host, folder):
+    with knot(host, folder, host.address):
         server = NameServer(host)
         poll_until(server.is_up, "the zone is served", 30, str)
         yield server
@@ -131,6 +131,9 @@ class Site:
         self.cluster.eventually(lambda: self.server.addresses() == wanted, what, 150)
         print(f"{what}: {time.monotonic() - since:.1f} s")
 
+    def hints(self):
+        return [problem.next for problem in self.cluster.leader().status().problems if problem.kind == "dns"]
+
     def without(self, *gone):
         return [node for node in self.cluster.nodes if node not in gone]
 
@@ -180,7 +183,6 @@ def test_restart_withdraws_nothing_and_a_dead_node_is_withdrawn_until_it_has_ret
         site.cluster.until_ready(3)
     site.until(site.without(victim), "a dead follower is withdrawn", site.kill(victim))
     site.cluster.eventually(lambda: "the node is down" in leader.cli("status").out, "status explains the record")
-    print(leader.cli("status").out)
     site.cluster.network.reconnect(victim.host_of)
     victim.start()
     site.until(site.cluster.nodes, "it is added again")
@@ -228,9 +230,18 @@ def test_drain_withdraws_a_node_that_goes_on_serving_and_warns_if_the_provider_f
     site.store_key("update", WRONG_KEY)
     assert f"warning: {NAME} may still point at {node.name}: DNS provider ddns failed" in drain()[0]
     assert f"the DNS records of {NAME} can't be updated" in leader.cli("status").out
-    print(leader.cli("status").out)
+    assert "`stackd secret update acme-dns FILE`" in site.hints()[0]
     site.store_key("update", KEY)
     site.until(site.without(node), "the provider works again")
+    site.cluster.eventually(lambda: not site.hints(), "the problem ends")
+
+    for other in site.cluster.nodes:
+        run_cli(leader, "node", "update", "--public-address", "off", other.name)
+    site.until([], "addresses that are no longer listed are removed")
+    command = site.hints()[0].split("`")[1].replace("ADDRESS", leader.host_of.address).replace("NODE", leader.name)
+    run_cli(leader, *command.split()[1:])
+    site.cluster.eventually(lambda: site.server.addresses() == {FOREIGN, leader.host_of.address}, "the hint works")
+    assert site.hints() == []
 
 
 @on_daemons
