@@ -32,6 +32,14 @@ class KeptBuildView(View, frozen=True, kw_only=True):
     hint: str
 
 
+class MissingBackupView(View, frozen=True, kw_only=True):
+    """A service with a known database that has neither a backup nor a schedule."""
+
+    service: str
+    stack: str
+    hint: str
+
+
 class StatusView(View, frozen=True, kw_only=True):
     """The output of `stackd status`.
 
@@ -68,3 +76,4 @@ class StatusView(View, frozen=True, kw_only=True):
     """The kinds of `LossCostView` that the loss of some node would have, except `placement`. None with only one node."""
     entry_dns: tuple[EntryNameView, ...] = ()
     """The DNS records that follow the entry nodes."""
+    missing_backups: tuple[MissingBackupView, ...] = ()

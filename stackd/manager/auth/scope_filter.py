@@ -98,6 +98,7 @@ def _filter_status(access: LimitedAccess, status: StatusView) -> StatusView:
         held_back=held_back,
         problems=problems,
         kept_builds=_visible(access, status.kept_builds),
+        missing_backups=_visible(access, status.missing_backups),
         backups=tuple(backup for backup in status.backups if access.sees_volume(backup.volume, backup.node)),
         names=tuple(name for name in status.names if access.owns_service(name.service)),
     )

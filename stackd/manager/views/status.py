@@ -22,6 +22,7 @@ from stackd.manager.views.routes.entry_dns import entry_name_views
 from stackd.manager.views.routes.ingress import name_views
 from stackd.manager.views.services.problems import Troubles
 from stackd.manager.views.volumes.backups import backup_views, cluster_backup_view
+from stackd.manager.views.volumes.missing_backups import missing_backups
 
 
 def status_view(
@@ -71,6 +72,7 @@ def status_view(
         entry_dns=show.part("the DNS records", lambda: entry_name_views(view)),
         single_points=show.whole("the single points of failure", lambda: single_points(view), lambda _: None),
         cluster_backup=cluster_backup_view(view),
+        missing_backups=show.part("the missing backups", lambda: missing_backups(view)),
     )
 
 
