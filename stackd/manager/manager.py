@@ -126,7 +126,7 @@ class Manager:
         self.issuer = Issuer(lambda: writer.view.authority, sealer, clock)
         expiries = ExpiryRecorder(writer, clock, deps.trusted_roots)
         self.access = Authorizer(self._view, clock.now)
-        self.joiners = JoinHandlers(self._view, writer.submit, self.issuer, self.managers)
+        self.joiners = JoinHandlers(self._view, writer.submit, self.issuer, self.managers, clock)
         self.autolock = Autolock(self._view, sealer, deps.key_file, lambda: members.log_end)
         states = StateBackupReader(writer, members, key.sealer(Purpose.BACKUP), deps.key_file.copy)
         self.cluster = ClusterHandlers(

@@ -240,8 +240,17 @@ def verify_certificate(pem: bytes, roots: bytes, now: Instant) -> CertificateInf
         policy.build_client_verifier().verify(certificate, intermediates)
     except (VerificationError, InvalidSignature, ValueError) as exc:
         message = f"the certificate of {info.name} is not signed by this cluster"
+        if now < info.not_before or _are_all_in_future(roots, moment):
+            message = f"the certificate of {info.name} or its root isn't valid yet, so a clock is wrong"
         raise StackdError("security.certificate.untrusted", message) from exc
     return info
+
+
+def _are_all_in_future(roots: bytes, moment: datetime) -> bool:
+    try:
+        return all(moment < root.not_valid_before_utc for root in x509.load_pem_x509_certificates(roots))
+    except ValueError:
+        return False
 
 
 def _require_ca(_policy: Policy, _certificate: x509.Certificate, extension: x509.BasicConstraints) -> None:

@@ -17,6 +17,9 @@ from stackd.base.time import SECOND, Instant
 from stackd.security.identity import CertificateInfo, identity_of
 from stackd.util.syscalls import HAS_MEMFD, memfd_create
 
+_NO_CHECK_TIME = 0x200000
+"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which the `ssl` module has no name."""
+
 
 class CertificateBundle(Protocol):
     """A certificate, its private key and the trusted root certificates, all as PEM."""
@@ -63,11 +66,16 @@ def server_context(current_material: Callable[[], CertificateBundle]) -> ssl.SSL
     return first
 
 
-def client_context(roots: bytes) -> ssl.SSLContext:
-    """Return a client TLS context without a certificate, which verifies the server's host name and chain against `roots`."""
+def client_context(roots: bytes, *, ignores_dates: bool = False) -> ssl.SSLContext:
+    """Return a client TLS context without a certificate, which verifies the server's host name and chain against `roots`.
+
+    `ignores_dates` is only for finding out whether this host's clock is wrong.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_verify_locations(cadata=roots.decode())
+    if ignores_dates:
+        context.verify_flags |= _NO_CHECK_TIME
     return context
 
 

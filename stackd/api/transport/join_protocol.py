@@ -1,9 +1,10 @@
-"""The join protocol over TLS, for nodes and CI jobs that have no valid certificate. It has four requests:
+"""The join protocol over TLS, for nodes and CI jobs that have no valid certificate. It has five requests:
 
     1. RootRequest      over an unverified connection; the returned root CA must match the digest in the join token
     2. JoinRequest      a token and a CSR, over a connection verified with that root; returns a certificate
     3. RenewalRequest   replaces both for a node that already knows the root, but whose certificate has expired
     4. OidcLoginRequest a CI job's OIDC token and a CSR, over a connection verified with the root in its context
+    5. ClockRequest     the time of a node that can't connect, verified with the root whatever its dates; grants nothing
 
 No secret is sent before the cluster has proved that it matches the token, so a man in the middle learns nothing. gRPC isn't
 used because its library can neither skip server verification nor make client certificates optional.
@@ -97,6 +98,20 @@ class RenewalRequest(msgspec.Struct, frozen=True, kw_only=True, tag="renew"):
     request: bytes
 
 
+class ClockRequest(msgspec.Struct, frozen=True, kw_only=True, tag="clock"):
+    """A node's report that its clock shows `now`. The other fields prove its identity, as in a `RenewalRequest`."""
+
+    certificate: bytes
+    request: bytes
+    now: int
+
+
+class ClockResponse(msgspec.Struct, frozen=True, kw_only=True, tag="clock-is"):
+    """A phrase such as "more than a day behind", or "" if the node's clock is good enough for certificates."""
+
+    skew: str
+
+
 class OidcLoginRequest(msgspec.Struct, frozen=True, kw_only=True, tag="login"):
     """A CI job's request to exchange its OIDC `token` for a certificate of `user`. `request` is a certificate signing request
     (PEM). The server fills in `peer`, the client's address.
@@ -154,8 +169,8 @@ class Denied(msgspec.Struct, frozen=True, kw_only=True, tag="denied"):
     failure: Failure
 
 
-AnyJoinRequest = RootRequest | JoinRequest | RenewalRequest | OidcLoginRequest
-AnyJoinResponse = RootResponse | JoinResponse | Redirect | Denied | OidcLoginResponse
+AnyJoinRequest = RootRequest | JoinRequest | RenewalRequest | OidcLoginRequest | ClockRequest
+AnyJoinResponse = RootResponse | JoinResponse | Redirect | Denied | OidcLoginResponse | ClockResponse
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -174,6 +189,10 @@ class JoinHandler(Protocol):
 
     async def renew(self, request: RenewalRequest) -> JoinResponse | Redirect:
         """Renew a node's expired certificate. Raises StackdError, typically Refused("api.access.denied")."""
+        ...
+
+    async def compare_clock(self, request: ClockRequest) -> ClockResponse | Redirect:
+        """Judge the clock of a node that can't connect. Raises StackdError, typically Refused("api.access.denied")."""
         ...
 
     async def log_in(self, request: OidcLoginRequest) -> OidcLoginResponse | Redirect:
@@ -247,6 +266,8 @@ class _Listener:
         try:
             if isinstance(request, RenewalRequest):
                 return await self._handler.renew(request)
+            if isinstance(request, ClockRequest):
+                return await self._handler.compare_clock(request)
             if isinstance(request, OidcLoginRequest):
                 return await self._handler.log_in(msgspec.structs.replace(request, peer=peer))
             response = await self._handler.join(msgspec.structs.replace(request, peer=peer))
@@ -299,6 +320,11 @@ async def renew_expired(address: str, roots: bytes, request: RenewalRequest) -> 
     return await _request_from_leader(address, request, _known(roots), JoinResponse)
 
 
+async def compare_clock(address: str, roots: bytes, request: ClockRequest) -> ClockResponse:
+    """Have a manager judge this node's clock. Raises Unavailable("api.manager.unreachable") or the manager's error."""
+    return await _request_from_leader(address, request, _known(roots), ClockResponse)
+
+
 async def log_in(address: str, roots: bytes, request: OidcLoginRequest, tunnel: SshTunnel | None = None) -> OidcLoginResponse:
     """Exchange an OIDC token for a user certificate, verifying the manager with the known CA `roots`. Raises
     Unavailable("api.manager.unreachable") or the manager's error.
@@ -313,7 +339,7 @@ def _known(roots: bytes) -> Callable[[str], Awaitable[bytes]]:
     return roots_at
 
 
-async def _request_from_leader[R: (JoinResponse, OidcLoginResponse)](
+async def _request_from_leader[R: (JoinResponse, OidcLoginResponse, ClockResponse)](
     address: str,
     request: AnyJoinRequest,
     roots_at: Callable[[str], Awaitable[bytes]],
@@ -324,7 +350,8 @@ async def _request_from_leader[R: (JoinResponse, OidcLoginResponse)](
 ) -> R:
     """Send a request to `address`, follow redirects to the leader, and return its response. They are added to `redirects`."""
     for _ in range(REDIRECTS_LIMIT):
-        response = await _send_request(address, client_context(await roots_at(address)), AUTHORITY_NAME, request, tunnel)
+        context = client_context(await roots_at(address), ignores_dates=isinstance(request, ClockRequest))
+        response = await _send_request(address, context, AUTHORITY_NAME, request, tunnel)
         if isinstance(response, expected):
             return response
         match response:

@@ -95,6 +95,8 @@ class NodeHandlers:
         membership = self._supervisor.runtime.membership
         if membership is not None and membership.manager_client.is_removed:
             return "a cluster to join: the managers report that this node was removed"
+        if wrong_clock := self._supervisor.runtime.clock_check.message:
+            return wrong_clock
         if is_manager(role) and not role.manager.managers.leader:
             from stackd.manager.cluster.role_manager import status_of
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
 from typing import Protocol
 
@@ -33,6 +33,7 @@ from stackd.daemon.options import UpOptions
 from stackd.daemon.roles.address_watch import AddressWatch
 from stackd.daemon.roles.base import Role
 from stackd.daemon.roles.certificate_renewal import CertificateRenewer
+from stackd.daemon.roles.clock_check import ClockCheck
 from stackd.daemon.roles.dashboard_relay import ManagerChannels
 from stackd.daemon.roles.manager_client import ManagerClient
 from stackd.daemon.roles.manager_code import is_manager
@@ -79,6 +80,7 @@ class NodeRuntime:
         self._tasks = FileTaskStateStore(data_dir.path / "agent")
         self._addresses = AddressWatch(data_dir, self._is_leader)
         self.agent: Agent | None = None
+        self.clock_check = ClockCheck(clock, self._is_cut_off)
         self.contents = ContentFetcher(ContentStore(data_dir.contents), self._fetch)
         """Downloads large files that are stored outside Raft, such as image archives, from the managers to this node."""
         self.history = NodeHistory(data_dir.history, clock)
@@ -153,6 +155,8 @@ class NodeRuntime:
         if self.membership is not None and "renewal" not in names:
             self._background_tasks.append(group.create_task(self.membership.renewal.run(), name="renewal"))
             self._background_tasks.append(group.create_task(self._addresses.run(), name="addresses"))
+            checks = self.clock_check.run(self.membership.credentials, self._other_managers)
+            self._background_tasks.append(group.create_task(checks, name="clock"))
         if self._data_dir.mode is not NodeMode.IDLE and "agent" not in names:
             identity = self._data_dir.identity
             use_vxlan_port(identity.data_path_port)
@@ -222,6 +226,13 @@ class NodeRuntime:
 
     def _manager_client(self) -> ManagerClient | None:
         return self.membership.manager_client if self.membership is not None else None
+
+    def _is_cut_off(self) -> bool:
+        return bool(self.agent_message) and self.membership is not None and not self.membership.manager_client.is_refused
+
+    def _other_managers(self) -> Iterable[str]:
+        client = self._manager_client()
+        return client.managers(but=self._data_dir.identity.advertise) if client is not None else ()
 
     def _offline_veto(self) -> str:
         if self._roles.is_leaving or (self.membership is not None and self.membership.manager_client.is_refused):

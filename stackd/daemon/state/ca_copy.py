@@ -86,4 +86,8 @@ def renew_if_expired(credentials: Credentials, copy: CaCopy, sealer: Sealer, clo
     try:
         renew_with_ca_copy(credentials, authority, sealer, clock)
     except StackdError as error:
-        log.error("failed to renew the expired certificate: code=%s reason=%s", error.code, error.message)
+        log.error(
+            "failed to replace the certificate, which is invalid by this host's clock: code=%s reason=%s",
+            error.code,
+            error.message,
+        )

@@ -43,6 +43,7 @@ from stackd.engine.admit.commands.nodes.lifecycle import (
     register_node,
     remove_node,
     report_node,
+    report_node_clock,
     report_tasks,
 )
 from stackd.engine.admit.commands.nodes.membership import admit_node, leave_cluster, report_managers, update_node
@@ -212,6 +213,7 @@ from stackd.engine.admit.inputs import (
     UseSignIn,
     Wake,
 )
+from stackd.engine.admit.inputs.nodes import ReportNodeClock
 from stackd.engine.admit.policy.isolation import checked_isolation
 from stackd.engine.admit.policy.validation import validate
 from stackd.engine.state.dirty import UNFILLED, Dirty
@@ -350,6 +352,8 @@ def dispatch(draft: Draft, dirty: Dirty, given: Input) -> Applied:
             return register_node(draft, dirty, given)
         case ReportNode():
             return report_node(draft, dirty, given)
+        case ReportNodeClock():
+            return report_node_clock(draft, given)
         case RemoveNode():
             return remove_node(draft, dirty, given)
         case AdmitNode():

@@ -37,9 +37,15 @@ def node_warning(message: Hello | Heartbeat, now: Now | None) -> str:
     the agent's message.
     """
     off = message.at - now() if message.at and now is not None else 0
-    size = next((words for least, words in CLOCK_SKEW_THRESHOLDS if abs(off) >= least), "")
-    where = "ahead of" if off > 0 else "behind"
-    return "; ".join(filter(None, (f"its clock is more than {size} {where} the leader's" if size else "", message.remark)))
+    skew = describe_skew(off)
+    return "; ".join(filter(None, (f"its clock is {skew} the leader's" if skew else "", message.remark)))
+
+
+def describe_skew(offset_ns: int) -> str:
+    """Return a phrase such as "more than a day behind" for a clock's offset from another, or "" if that is small."""
+    size = next((words for least, words in CLOCK_SKEW_THRESHOLDS if abs(offset_ns) >= least), "")
+    where = "ahead of" if offset_ns > 0 else "behind"
+    return f"more than {size} {where}" if size else ""
 
 
 def node_condition(version: str, reported: NodeCondition | None) -> NodeCondition | None:

@@ -38,6 +38,8 @@ def _advice(pattern: str, *remedies: str) -> Advice:
 
 REPAIR_CREDENTIALS = "repair the credential helper or the Docker config.json of the daemon's user on {node}"
 
+CORRECT_CLOCK = "correct the clock on {node}, as with `sudo timedatectl set-ntp true`"
+
 PORT_RULE_SWITCH = "if the program isn't meant to listen there, set `x-stackd: {update: {wait_for_ports: false}}`"
 
 SET_MEMORY_LIMIT = (
@@ -117,6 +119,7 @@ _FOR_NODES = (
         re.escape(INGRESS_ERROR_PREFIX),
         "fix the cause, or run `stackd node update --entry off {node}`; other entry nodes are not affected",
     ),
+    _advice(r"^its clock is more than", CORRECT_CLOCK, "if that clock is right, correct the leader's"),
 )
 
 

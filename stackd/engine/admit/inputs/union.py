@@ -49,6 +49,7 @@ from stackd.engine.admit.inputs.nodes import (
     RemoveNode,
     ReportManagers,
     ReportNode,
+    ReportNodeClock,
     ReportTasks,
     UpdateNode,
 )
@@ -153,6 +154,7 @@ Input = (
     | ReportTagLookups
     | RegisterNode
     | ReportNode
+    | ReportNodeClock
     | ReportClock
     | RemoveNode
     | AdmitNode
@@ -212,6 +214,7 @@ OBSERVATIONS = (
     ScheduledTime,
     ReportTasks,
     ReportNode,
+    ReportNodeClock,
     ReportClock,
     ReportExtendedRoots,
     ReportUserCertificate,

@@ -61,7 +61,7 @@ class IssuerHarness:
         self.members = Members()
         self.issuer = Issuer(lambda: self.store.view.authority, SEALER, FixedClock())
         managers = ManagerPeers(NodeId("m1"), self.members)  # type: ignore[arg-type]  # only two attributes are read
-        self.joiners = JoinHandlers(lambda: self.store.view, self.submit, self.issuer, managers)
+        self.joiners = JoinHandlers(lambda: self.store.view, self.submit, self.issuer, managers, FixedClock())
         asyncio.run(self.submit(FullPass()))
         asyncio.run(self.submit(CreateAuthority(authority=new_authority(SEALER, "c1", FOUNDED), principal=SYSTEM)))
 
