@@ -29,6 +29,7 @@ from stackd.manager.views.nodes.members import member_problems
 from stackd.manager.views.nodes.network_problems import network_problems
 from stackd.manager.views.nodes.outdated_nodes import outdated_node_problems
 from stackd.manager.views.nodes.problems import node_problems
+from stackd.manager.views.nodes.reboots import reboot_problems
 from stackd.manager.views.nodes.unenforced_limits import limit_problems
 from stackd.manager.views.overview import Overview, overview_of
 from stackd.manager.views.releases.history import hold_problems
@@ -93,7 +94,8 @@ class Finder(NamedTuple):
 
 FINDERS = (
     Finder("declared requests", answer_problems),
-    Finder("nodes", lambda view, _now: node_problems(view)),
+    Finder("nodes", node_problems),
+    Finder("reboots", reboot_problems),
     Finder("global services", lambda view, _now: outdated_node_problems(view)),
     Finder("disks", disk_problems),
     Finder("networks", lambda view, _now: network_problems(view)),

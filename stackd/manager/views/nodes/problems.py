@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from stackd.api.agent.networks import INGRESS_ERROR_PREFIX
 from stackd.api.views import ACT, KNOW, ProblemView, rfc3339
 from stackd.api.views.problems import Remedies
+from stackd.base.time import Instant
 from stackd.base.versions import describe_outdated, upgrade_hint
 from stackd.engine.state.model import ENTRY_LABEL
 from stackd.engine.state.nodes.versions import is_outdated
@@ -19,15 +20,19 @@ from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import (
     node_argument,
 )
+from stackd.engine.state.volumes.disposable import is_disposable
+from stackd.engine.state.volumes.task_data import users_of
 from stackd.manager.core.lookup import node_name
 from stackd.manager.images.builder_choice import source_builder
 from stackd.manager.views.hints import (
+    CORRECT_CLOCK,
     advice_on_node,
 )
-from stackd.manager.views.nodes.listing import node_state_word
+from stackd.manager.views.nodes.listing import node_message, node_state_word
+from stackd.manager.views.nodes.reboots import is_away_for_reboot
 
 
-def node_problems(view: View) -> Iterator[ProblemView]:
+def node_problems(view: View, now: Instant) -> Iterator[ProblemView]:
     """Yield a problem for each node that reports a fault or warning, or is unreachable."""
     for status in view.node_statuses.values():
         if not status.message:
@@ -49,7 +54,17 @@ def node_problems(view: View) -> Iterator[ProblemView]:
         problem = problem.with_remedies(*_remedies(view, status))
         if is_down:
             problem = _with_stopped_builds(view, status, problem)
+        if status.clock_skew:
+            problem = _with_wrong_clock(view, status, problem)
+        elif not is_ready and is_away_for_reboot(view, status.id, now):
+            problem = replace(problem, level=KNOW, expected=True).with_remedies("wait for its reboot", *problem.remedies)
         yield problem
+
+
+def _with_wrong_clock(view: View, status: NodeStatus, problem: ProblemView) -> ProblemView:
+    correct = CORRECT_CLOCK.format(node=node_name(view, status.id))
+    described = replace(problem, what=f"{problem.what}, and its clock is wrong", why=node_message(status))
+    return described.with_remedies(f"{correct}; it then connects by itself", *problem.remedies)
 
 
 def _outdated_node_problem(name: str, status: NodeStatus) -> ProblemView:
@@ -81,7 +96,12 @@ def _remedies(view: View, status: NodeStatus) -> Remedies:
     remove = f"if it is gone for good, run {removal}"
     if any(node_name(view, other.id) == name for other in view.nodes_in(NodeState.READY)):
         return (remove, restart)  # the host has probably joined again as a new node, so a restart would change nothing
-    return (restart, remove)
+    if status.host_answers:
+        return (restart, remove)
+    in_use = (copy for copy in view.volumes_on(status.id) if users_of(view, copy) and not is_disposable(view, copy))
+    data = ", ".join(sorted(copy.name for copy in in_use))
+    without = f"without it and its data in {data}" if data else "without it"
+    return (f"start {name} or its daemon again; to go on {without}, run {removal}", restart)
 
 
 def _with_stopped_builds(view: View, status: NodeStatus, problem: ProblemView) -> ProblemView:

@@ -134,7 +134,7 @@ FAULTS: dict[str, tuple[Fault, str, str, str, str]] = {
         "node host2 is down",
         "heartbeat expired",
         "its tasks are rescheduled to other nodes where possible",
-        "run `sudo systemctl restart stackd` on host2",
+        "start host2 or its daemon again; to go on without it, run `stackd node rm host2`",
     ),
     "bad YAML in git": (
         source_says(error='shop.yaml:6:7: unknown key "replcas"', error_code="spec.key.unknown"),
