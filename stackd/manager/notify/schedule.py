@@ -31,6 +31,9 @@ FLAPPING_DELAY_NS = 5 * MINUTE
 ever leaving "resolved" as the last word about a problem that is back.
 """
 
+NEXT_OUTAGE_DELAY_NS = 2 * MINUTE
+"""Minimum time between two messages that a node is down, if no recovery was reported in between."""
+
 
 class DueNotifications(NamedTuple):
     """The notifications to send now, each with the record that marks it as sent, and the earlier records to keep."""
@@ -92,17 +95,31 @@ class NotificationSchedule:
                 news.append((topic.news, _record(topic, now)))
             elif record is not None and topic.remind_daily and now - record.at >= REMINDER_NS:
                 news.append((replace(topic.news, is_reminder=True), _record(topic, now)))
+            elif record is not None and _is_next_outage(topic, record) and now - record.at >= NEXT_OUTAGE_DELAY_NS:
+                news.append((topic.news, _record(topic, now)))
             elif record is not None:
-                kept.append(record)
+                kept.append(msgspec.structs.replace(record, down_since=record.down_since or topic.down_since))
         is_replaced = bool(news or kept)
         kept += [one for one in known.values() if not is_replaced or now - one.at < RELAPSE_NS]
         return DueNotifications(tuple(news), tuple(kept))
 
 
+def _is_next_outage(topic: Topic, record: SentNotification) -> bool:
+    """Return True if a node has died again. Its owner may have seen it return, though no message has said so yet."""
+    return bool(topic.down_since and record.down_since) and topic.down_since != record.down_since
+
+
 def _record(topic: Topic, now: Instant) -> SentNotification:
     news = topic.news
     return SentNotification(
-        key=topic.key, subject=topic.group, at=now, what=news.what, stack=news.stack, source=topic.source, failure=topic.failure
+        key=topic.key,
+        subject=topic.group,
+        at=now,
+        what=news.what,
+        stack=news.stack,
+        source=topic.source,
+        failure=topic.failure,
+        down_since=topic.down_since,
     )
 
 

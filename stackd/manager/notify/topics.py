@@ -14,6 +14,7 @@ import msgspec
 from stackd.api.views import ACT, ProblemView
 from stackd.api.views.problem_folding import FoldedProblem, fold_problems
 from stackd.api.views.problems import UNDONE_ROLLBACK
+from stackd.base.time import Instant
 from stackd.base.waiting import APPROVAL
 from stackd.engine.outcome.revisions import latest_revision
 from stackd.engine.slots.health import ConditionKind
@@ -21,6 +22,7 @@ from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values import NodeState, RevisionState, SentNotification, WaitReason
 from stackd.engine.state.view import View
 from stackd.manager.core.ingress_activity import IngressActivity
+from stackd.manager.core.lookup import node_name
 from stackd.manager.views.releases.canaries import CANARY
 from stackd.manager.views.routes.traffic import SERVER_ERRORS
 from stackd.manager.views.services.outages import without_outage
@@ -55,11 +57,12 @@ class Topic(NamedTuple):
     remind_daily: bool = False
     source: str = ""
     failure: str = ""
+    down_since: Instant = Instant(0)
 
 
 def topics_of(view: View, problems: Iterable[ProblemView]) -> list[Topic]:
     """Return the notification topics of the cluster's problems, except those that an operator has caused on purpose."""
-    return [_topic(one) for problem in problems if not problem.expected for one in _per_stack(view, problem)]
+    return [_topic(view, one) for problem in problems if not problem.expected for one in _per_stack(view, problem)]
 
 
 def topics_for_channel(
@@ -181,7 +184,7 @@ def _per_stack(view: View, problem: ProblemView) -> Iterator[ProblemView]:
         )
 
 
-def _topic(problem: ProblemView) -> Topic:
+def _topic(view: View, problem: ProblemView) -> Topic:
     news = Notification(
         event="approval" if problem.kind in DECISIONS else "problem",
         subject=problem.subject,
@@ -198,9 +201,17 @@ def _topic(problem: ProblemView) -> Topic:
     )
     is_urgent = problem.level == ACT or problem.kind in ("rolled-back", UNDONE_ROLLBACK)
     key, group = _identity(problem)
-    return Topic(
-        key if is_urgent else f"warning:{key}", group, news, is_urgent, problem.remind_daily, problem.source, problem.failure
-    )
+    if not is_urgent:
+        key = f"warning:{key}"
+    return Topic(key, group, news, is_urgent, problem.remind_daily, problem.source, problem.failure, _down_since(view, problem))
+
+
+def _down_since(view: View, problem: ProblemView) -> Instant:
+    """Return when the node of a problem fell silent, or 0. One that is down for a trouble which it reports hasn't yet."""
+    if problem.kind != "node":
+        return Instant(0)
+    silent = (status for status in view.nodes_in(NodeState.DOWN) if not status.trouble)
+    return max((status.at for status in silent if node_name(view, status.id) == problem.subject), default=Instant(0))
 
 
 def _identity(problem: ProblemView) -> tuple[str, str]:
