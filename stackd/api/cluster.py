@@ -15,6 +15,7 @@ from stackd.api.views import AttachmentView, ClusterInfoView, NodeView, UserView
 from stackd.api.views.volumes import LeavePlan
 from stackd.base.errors import Refused
 from stackd.engine.state.values import Availability, Role, UserRole
+from stackd.engine.state.values.reboots import RebootStage
 from stackd.engine.state.values.user_limits import OidcBinding, StackLimit
 
 
@@ -47,6 +48,18 @@ class UpdateNodeRequest(Message, frozen=True, kw_only=True):
     labels_removed: tuple[str, ...] = ()
     force: bool = False
     """Drain without waiting for running migrations."""
+
+
+class RecordRebootRequest(Message, frozen=True, kw_only=True):
+    """Request to record the next stage of a node's reboot. The first stage stores the other fields (`RebootView`), and `drains`
+    the node. The stage `returning` restores its availability.
+    """
+
+    node: str
+    stage: RebootStage
+    drains: bool = False
+    command_digest: str = ""
+    short_services: dict[str, int] = msgspec.field(default_factory=dict)
 
 
 class RemoveNodeRequest(Message, frozen=True, kw_only=True):
@@ -267,6 +280,7 @@ QUORUM = Unary("Cluster.Quorum", Empty, QuorumResponse, needs=UserRole.VIEWER, l
 JOIN_TOKEN = Unary("Cluster.JoinToken", JoinTokenRequest, JoinTokenResponse)
 ROTATE_TOKEN = Unary("Cluster.RotateToken", JoinTokenRequest, JoinTokenResponse)
 UPDATE_NODE = Unary("Cluster.UpdateNode", UpdateNodeRequest, NodeView)
+RECORD_REBOOT = Unary("Cluster.RecordReboot", RecordRebootRequest, Empty)
 REMOVE_NODE = Unary("Cluster.RemoveNode", RemoveNodeRequest, Empty)
 CHANGE_CERTIFICATES = Unary("Cluster.ChangeCertificates", ChangeCertificatesRequest, ClusterInfoView)
 ROTATE_ROOT = Unary("Cluster.RotateRoot", RotateRootRequest, ClusterInfoView)

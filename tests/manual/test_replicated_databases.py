@@ -125,11 +125,11 @@ def bad_release(user, database):
 
 def patch_day(user, database):
     for node in user.cluster.nodes[:3]:
-        user.follow(PAGE["Patch the servers"], 0, words={"node1": node.name})
+        user.type(f"stackd node update --availability drain --yes {node.name}")
         node.stop()
         node.start()
         user.until(lambda node=node: not node.waiting_for, "the node is back")
-        user.follow(PAGE["Patch the servers"], 1, words={"node1": node.name})
+        user.type(f"stackd node update --availability active {node.name}")
     user.type("stackd wait patroni")
 
 
@@ -159,7 +159,7 @@ def release_without_a_host_and_replace_it(user, database):
 
 @pytest.mark.needs("postgres", "patroni")
 @pytest.mark.timeout(1800)
-@PAGE.followed("First start", "Update the members", "Patch the servers", "Replace a host")
+@PAGE.followed("First start", "Update the members", "Replace a host")
 def test_etcd_keeps_its_quorum_and_postgres_its_rows(tmp_path, monkeypatch):
     monkeypatch.setattr("tests.manual.reader.PATIENCE_SECONDS", 420)  # one release replaces six members in turn
     with reader_of(tmp_path, 4, managers=0) as user:

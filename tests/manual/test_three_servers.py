@@ -29,7 +29,6 @@ WITHOUT_DATABASE = ("/", "/uploads")
     "Move the uploads to object storage",
     "Back up the database",
     "Give visitors one address",
-    "Patch the servers",
     RESTORE,
 )
 @pytest.mark.needs("docker", "busybox", "git", "gitea", "sshd", "haproxy", "keepalived", "restic", "s3")
@@ -120,7 +119,8 @@ def cut_off_database_server(shop):
 
 def drain_in_turn(shop):
     for node in shop.servers.nodes:
-        shop.follow(PAGE["Patch the servers"], node1=node.name)
+        shop.laptop.run(f"stackd node update --availability drain --yes {node.name}")
+        shop.laptop.run(f"stackd node update --availability active {node.name}")
         await_recovery(shop)
     assert shop.servers.replicas("shop_web")[-1] == 0
     shop.push()

@@ -18,6 +18,21 @@ class DiskView(View, frozen=True, kw_only=True):
     filling: bool
 
 
+class RebootView(View, frozen=True, kw_only=True):
+    """A node's latest `stackd node reboot`. Its `stage` is preparing | rebooting | returning | finished | abandoned.
+
+    `availability` and `boot_id` are what the node had before. `short_services` has the running tasks of the services that
+    weren't whole then.
+    """
+
+    stage: str
+    since: str | None
+    availability: str
+    boot_id: str
+    command_digest: str
+    short_services: dict[str, int]
+
+
 class NodeView(View, frozen=True, kw_only=True):
     """A node. `role` is its desired role, and `certificate_role` is its actual role ("" without a certificate).
 
@@ -64,6 +79,9 @@ class NodeView(View, frozen=True, kw_only=True):
     awaited_moves: tuple[str, ...] = ()
     """The services that are leaving the drained node, and for which those that they depend on stay."""
     public_addresses: tuple[str, ...] = ()
+    boot_id: str = ""
+    """The kernel's boot ID, as the node has last reported it."""
+    reboot: RebootView | None = None
     dns_wait: str = ""
     """The step that DNS still needs to follow its availability, or "". It ends by itself."""
     dns_warning: str = ""

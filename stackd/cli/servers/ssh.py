@@ -18,6 +18,7 @@ from stackd.util.threads import run_detached
 
 _SSH_FAILED = 255
 _PROBE_SECONDS = 20
+_LOGOUT_SECONDS = 10
 _KEPT_LINES = 10
 _IDLE_SECONDS = 600
 """Time after which an unused connection ends."""
@@ -71,6 +72,13 @@ class SshConnection:
         except subprocess.TimeoutExpired:
             return False
         return b"administratively prohibited" in done.stderr
+
+    def disconnect(self) -> None:
+        """End the login, so that the next command starts another. One to a host that has gone away would hang."""
+        tunnel_to(self._destination).close()
+        command = ["ssh", *self._options, "-O", "exit", "--", self._destination]
+        with suppress(subprocess.TimeoutExpired):
+            subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, check=False, timeout=_LOGOUT_SECONDS)
 
     def close(self) -> None:
         tunnel_to(self._destination).close()

@@ -29,6 +29,9 @@ IN_CI = {
     ),
     "node demote": _LIFE_CYCLE,
     "node promote": _LIFE_CYCLE,
+    "node reboot": (
+        "tests/integration/cluster/test_node_reboot.py::test_a_single_locking_server_is_patched_without_a_drain_and_then_skipped"
+    ),
     "node rm": _FORCE_NEW,
     "trust": "tests/integration/cluster/test_ingress.py::test_ingress_serves_https_with_the_cluster_ca_and_redirects_http",
     "volume abandon": (

@@ -88,9 +88,8 @@ def https_server(
         yield
 
 
-@contextlib.contextmanager
-def ssh_server(enter: Sequence[str], home: Path) -> Iterator[None]:
-    """Run an sshd that accepts the key `home/deploy`. Write its host key for 10.213.0.x to `home/known_hosts`."""
+def configure_sshd(home: Path) -> None:
+    """Write `home/sshd_config`, which accepts the key `home/deploy`, and the host key for 10.213.0.x to `home/known_hosts`."""
     for name in ("host", "deploy", "stranger"):
         subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", home / name], check=True)
     kind, key = (home / "host.pub").read_text().split()[:2]
@@ -100,6 +99,12 @@ def ssh_server(enter: Sequence[str], home: Path) -> Iterator[None]:
         "PidFile none\nPasswordAuthentication no\nKbdInteractiveAuthentication no\nPermitRootLogin prohibit-password\n"
         "Subsystem sftp internal-sftp\n"
     )
+
+
+@contextlib.contextmanager
+def ssh_server(enter: Sequence[str], home: Path) -> Iterator[None]:
+    """Run an sshd with the files of `configure_sshd`."""
+    configure_sshd(home)
     Path("/run/sshd").mkdir(exist_ok=True)
     with _running([*enter, "/usr/sbin/sshd", "-D", "-f", str(home / "sshd_config")], [*enter, "ss", "-Hltn"], SSH_PORT):
         yield

@@ -38,7 +38,7 @@ def confirm_drain(invocation: Invocation, daemon: Daemon, target: NodeView, *, y
     if invocation.interactive:
         if not ask(invocation, "Drain the node now?"):
             raise Refused("node.drain.declined", "nothing was changed")
-    elif tasks := _needing_consent(loss):
+    elif tasks := tasks_needing_consent(loss):
         message = f"cannot drain {target.hostname} unasked: {', '.join(tasks)} would be down until the node is active again"
         raise Refused("node.drain.unconfirmed", message, hint="take one of the ways above, or add `--yes`")
 
@@ -50,7 +50,7 @@ def preview_drain(daemon: Daemon, target: NodeView, *, force: bool) -> dict[str,
         click.echo("\n".join(plan.lines), err=True)
     loss = _forecast(daemon, target)
     _print_stops(daemon, target, loss)
-    if tasks := _needing_consent(loss):
+    if tasks := tasks_needing_consent(loss):
         click.echo(f"Without a terminal, the drain needs --yes to stop {', '.join(tasks)}.", err=True)
     return {"short_of_tasks": [short.service for short in loss.services], "needs_yes_for": tasks}
 
@@ -59,7 +59,7 @@ def _forecast(daemon: Daemon, target: NodeView) -> NodeLossView:
     return daemon.call(PLAN_NODE_LOSS, PlanNodeLossRequest(node=target.id, drain=True))
 
 
-def _needing_consent(loss: NodeLossView) -> list[str]:
+def tasks_needing_consent(loss: NodeLossView) -> list[str]:
     return sorted({*loss.databases, *(stop.task for stop in loss.stops)})
 
 

@@ -10,7 +10,7 @@ from stackd.engine.state.values.nodes import Availability
 
 
 class RebootStage(enum.StrEnum):
-    """A reboot passes the first four in order. It is abandoned if a user sets the node's availability before the end."""
+    """A reboot passes the first four in order. It is abandoned if a user sets the node's availability before it is back."""
 
     PREPARING = "preparing"
     REBOOTING = "rebooting"
@@ -34,3 +34,5 @@ class Reboot(Record):
     """The kernel's boot ID before the reboot."""
     command_digest: str = ""
     """A digest of the command that runs before the reboot. Its text isn't stored, because it may contain a password."""
+    short_services: tuple[tuple[str, int], ...] = ()
+    """The services that weren't whole before, by name, with their running tasks. A resumed reboot expects no more of them."""

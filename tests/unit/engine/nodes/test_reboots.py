@@ -84,3 +84,10 @@ def test_the_wait_is_a_setting_of_at_least_two_minutes(cluster):
         assert cluster.submit(UpdateCluster(principal=TEST_USER, lost_after_ns=wait)).code == "cluster.setting"
     cluster.submit(UpdateCluster(principal=TEST_USER, lost_after_ns=2 * MINUTE))
     assert lost_at(cluster.view, "node1", cluster.now) == cluster.now + 2 * MINUTE
+
+
+def test_setting_the_availability_of_a_node_that_is_back_finishes_its_reboot(cluster):
+    for stage in (RebootStage.PREPARING, RebootStage.REBOOTING, RebootStage.RETURNING):
+        step(cluster, stage)
+    set_availability(cluster, Availability.ACTIVE)
+    assert cluster.view.nodes["node1"].reboot.stage is RebootStage.FINISHED

@@ -97,7 +97,7 @@ ADMIN = f"""{DEPLOYER}
     Control: DeployHotfix HotfixBuilds SetWebhook SetPreviews
     Control: AddBackupTarget RemoveBackupTarget RenewNetworkKeys Swarm RecordEngineRequest ProbeHost
     Cluster: JoinToken RotateToken UpdateNode RemoveNode ChangeCertificates RotateRoot SetAutolock UnlockKey Users
-    Cluster: RemoveUser Backup IssueRestrictedUser
+    Cluster: RemoveUser Backup IssueRestrictedUser RecordReboot
 """
 A_WORKER = """
     Cluster: Renew Leave PlanLeave ReportForcedLeave FindNetwork AttachContainer DetachContainer

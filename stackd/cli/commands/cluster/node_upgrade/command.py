@@ -34,6 +34,7 @@ from stackd.cli.core.invocation import Daemon, Invocation, pass_invocation
 from stackd.cli.core.options import DURATION, example, host_option
 from stackd.cli.core.width import wrap
 from stackd.cli.render.results import report, result_option
+from stackd.cli.servers.autolock import unlock, unlock_hint
 from stackd.cli.servers.installation import Installation
 from stackd.cli.servers.options import package_option
 from stackd.cli.servers.payload import Payload, payload_for
@@ -168,7 +169,7 @@ class _Upgrade:
             key = daemon.call(UNLOCK_KEY, Empty()).key  # afterwards, there may be no quorum to ask
         installation.install()
         if key and host.node.role == Role.MANAGER:
-            wait_with_progress(self.invocation, lambda: _unlock(host, key), self.timeout, _unlock_hint(host.server))
+            wait_with_progress(self.invocation, lambda: _unlock(host, key), self.timeout, unlock_hint(host.server))
 
     def _await_health(self, restarted: _Host | None = None) -> None:
         def poll() -> PollResult:
@@ -206,7 +207,7 @@ def _examine(server: Server) -> _Examined:
         hint = "read `journalctl -u stackd` there; if it has another --data-dir, install the package there with apt"
         raise refusal(server.destination, "its daemon doesn't answer in /var/lib/stackd", hint)
     if node["state"] == "locked":
-        raise refusal(server.destination, "it is locked", _unlock_hint(server))
+        raise refusal(server.destination, "it is locked", unlock_hint(server))
     return _Examined(server, system, node["node_id"])
 
 
@@ -269,14 +270,8 @@ def _unlock(host: _Host, key: str) -> PollResult:
     if node is None or node["state"] not in ("locked", MANAGER):
         return PollResult({"daemon": f"waiting: the daemon of {host.node.hostname} is starting"}, False)
     if node["state"] == "locked":
-        click.echo(f"==> {host.server.destination}: unlock the manager", err=True)
-        host.server.run_json("stackd", "cluster", "unlock", stdin=key)
+        unlock(host.server, key)
     return PollResult({}, True)
-
-
-def _unlock_hint(server: Server) -> str:
-    unlock = " ".join((*server.as_root[:1], "stackd cluster unlock"))
-    return f"run `ssh -t {server.destination} {unlock}`, and then repeat this command"
 
 
 def _report(host: _Host, verb: str, *, backup: str) -> None:

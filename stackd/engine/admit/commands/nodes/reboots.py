@@ -37,7 +37,8 @@ def with_reboot(draft: Draft, node: Node, given: UpdateNode) -> Node:
         present = reboot_under_way(draft, node.id)
         if present is None or given.availability is None:
             return node
-        return replace(node, reboot=replace(present, stage=RebootStage.ABANDONED, at=draft.now))
+        end = RebootStage.FINISHED if present.stage is RebootStage.RETURNING else RebootStage.ABANDONED
+        return replace(node, reboot=replace(present, stage=end, at=draft.now))
     stage = given.reboot.stage
     if stage is RebootStage.PREPARING:
         return replace(node, reboot=_begin(draft, node, given.reboot))
@@ -62,14 +63,16 @@ def _begin(draft: Draft, node: Node, step: RebootStep) -> Reboot:
             name = node_argument(draft, other.id)
             message = f"cannot reboot {node_argument(draft, node.id)}: the reboot of {name} isn't finished"
             end = f"stackd node update --availability {reboot.availability} {name}"
-            raise Refusal("node.reboot.busy", message, f"finish that first, or end it with `{end}`")
+            raise Refusal("node.reboot.busy", message, f"let `stackd node reboot` finish {name}, or end that with `{end}`")
     interrupted = reboot_under_way(draft, node.id)
+    short_services = {name: running for name, running in step.short_services if draft.service_named(name) is not None}
     return Reboot(
         stage=RebootStage.PREPARING,
         at=draft.now,
         availability=interrupted.availability if interrupted else node.availability,
         boot=_boot_of(draft, node),
         command_digest=step.command_digest,
+        short_services=tuple(sorted(short_services.items())),
     )
 
 
