@@ -138,6 +138,8 @@ class FirstLaunch:
     targets: Mapping[str, str] = field(default_factory=dict)
     """The locations of the cluster's backup targets, by name."""
     has_one_node: bool = True
+    why_unlisted: str = ""
+    """The reason why `volumes` lacks those of the server's Docker, or "" if it is complete."""
 
 
 @dataclass(slots=True)

@@ -68,7 +68,15 @@ def offer_passwords(application: Application, findings: Findings) -> None:
         return
     names = dict.fromkeys(f"{account.name} of {account.service.name}" for group in groups for account in group.accounts)
     text = f"generate {', '.join(names)}, in place of committed, empty or placeholder passwords, and store them encrypted"
-    if findings.propose(PASSWORDS, text):
+    why_unlisted = application.first_launch.why_unlisted
+    owners = (owner for group in groups for account in group.accounts for owner in _owners(application, account))
+    may_have_data = bool(why_unlisted) and any(_has_own_volume(application, owner) for owner in owners)
+    if may_have_data:
+        text += (
+            f". Choose yes only if {application.file.name} has never run on the server, since its data would keep the old "
+            f"passwords. Docker's volumes can't be listed: {why_unlisted}"
+        )
+    if findings.propose(PASSWORDS, text, default=not may_have_data):
         for group in groups:
             _generate(application, group, findings.items[-1])
 
@@ -102,8 +110,7 @@ def _is_guessable(application: Application, password: str) -> bool:
 
 def _replaceable_uses(application: Application, account: Account, accounts: Iterable[Account]) -> Uses:
     """Return the uses of a password that may change. Raises Untraceable."""
-    owners = [account.service] if account.family else list(application.services.values())  # an admin is stored in any of them
-    for owner in owners:
+    for owner in _owners(application, account):
         if place := _earlier_data(application, owner):
             raise Untraceable(f"{place} may have data, which keeps its password")
     typed = env_files.own_values(application).get(account.name, "")
@@ -115,6 +122,17 @@ def _replaceable_uses(application: Application, account: Account, accounts: Iter
     if account.family and uses.services <= {account.service.name} and not _is_spare_root(account, accounts):
         raise Untraceable("no other service gets it, so a program may have it in its code")
     return uses
+
+
+def _owners(application: Application, account: Account) -> list[Service]:
+    """Return the services whose data may have a password. An admin's is stored in any of them."""
+    return [account.service] if account.family else list(application.services.values())
+
+
+def _has_own_volume(application: Application, service: Service) -> bool:
+    """Return True if a service keeps data in a named volume, or in a folder that becomes one."""
+    declared = application.loaded.document.volumes
+    return any(mount.source in declared or application.source_of(mount) is not None for mount in sharing.data_mounts(service))
 
 
 def _is_spare_root(account: Account, accounts: Iterable[Account]) -> bool:

@@ -6,6 +6,7 @@ import pytest
 
 from stackd.launch import env_files
 from stackd.launch.application import FirstLaunch
+from stackd.launch.routine import routine_subject
 from tests.support.builders.launch import DB, WEB, Launch
 
 FIRST = FirstLaunch(b"seed")
@@ -129,6 +130,17 @@ def test_password_stays_with_its_reason_if_a_change_could_lock_a_program_out(cha
 )
 def test_password_stays_if_declined_deployed_or_launched_before(options):
     assert variables(Launch(LITERAL, **options))["db"]["POSTGRES_PASSWORD"] == "shop"
+
+
+def test_password_in_a_volume_that_cannot_be_listed_changes_only_on_request():
+    unlisted = FirstLaunch(b"seed", why_unlisted="that needs --server")
+    launch = Launch(LITERAL, first=unlisted)
+    assert "can't be listed: that needs --server" in launch.findings["passwords"].text
+    assert not routine_subject(launch.findings["passwords"]), "it isn't folded away"
+    assert variables(launch)["db"]["POSTGRES_PASSWORD"] == "shop"
+    assert variables(Launch(LITERAL, answers={"passwords": "yes"}, first=unlisted))["db"]["POSTGRES_PASSWORD"] != "shop"
+    without_volume = LITERAL | {"db": LITERAL["db"] | {"volumes": []}}
+    assert Launch(without_volume, first=unlisted).findings["passwords"].answer == "yes"
 
 
 def test_password_that_the_user_has_chosen_stays():
