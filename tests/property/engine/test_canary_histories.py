@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import batched
 from random import Random
 
 import pytest
@@ -75,7 +76,10 @@ def play(seed):
     assert set(cluster.images()) == {"last"}
 
 
-@pytest.mark.parametrize("seeds", [range(4), (29, 117, 136, 149), pytest.param(range(4, 300), marks=pytest.mark.long)])
+LONG_SEEDS = [pytest.param(seeds, marks=pytest.mark.long) for seeds in batched(range(4, 300), 37, strict=True)]
+
+
+@pytest.mark.parametrize("seeds", [range(4), (29, 117, 136, 149), *LONG_SEEDS])
 def test_random_commands_during_canaries_keep_the_invariants_and_converge(seeds):
     for seed in seeds:
         play(seed)
