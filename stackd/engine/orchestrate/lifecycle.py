@@ -238,6 +238,7 @@ def _restart_ended(slots: SlotSet, slot: Slot) -> None:
         if accepts_tasks(draft, slots.service, slots.wanted.spec, slot.key):
             own = _claim_slot(slots, slot, task, is_moving=is_move_replacement(task))
             _replace(own, slot, task, f"the task has ended: {status.error or status.state.word}")
+            restart_old_version(slots, slot)  # the update's task may be all that is left
         else:
             slots.stop(task, "the node accepts no new tasks of this service")
 

@@ -8,6 +8,7 @@ import pytest
 from stackd.base.errors import Refused
 from stackd.base.time import DAY, SECOND
 from stackd.engine.admit.inputs import ForceUpdate, ReleaseVolume, ScaleService, SetStopped
+from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
 from stackd.manager.deploy.plan_failures import node_loss
@@ -196,6 +197,19 @@ def test_owner_of_a_network_waits_with_the_container_that_shares_it():
     assert cluster.view.status_of(cluster.running("shop_vpn")[0].id).container_from == owner.id
 
 
+def test_old_version_is_tried_in_time_if_it_crashes_while_its_update_has_no_node():
+    cluster = with_orders(of_a_file())
+    (old,) = cluster.running()
+    cluster.drain(number_of(old.node_id), Availability.PAUSE)
+    cluster.submit(ForceUpdate(name="shop_web", principal=TEST_USER))
+    cluster.rounds(5, SECOND)
+    cluster.report(old, TaskState.FAILED, exit_code=1)
+    cluster.history.clear()
+    cluster.round(SECOND)
+    created = [row for changes in cluster.history for row in changes.puts if isinstance(row, Task) and row.id != old.id]
+    assert old.spec in {task.spec for task in created}
+
+
 def disturb(cluster, rng):
     """Do one thing that must not cost a replica its data, whatever else is under way."""
     number = rng.randint(1, 3)
@@ -220,7 +234,7 @@ def disturb(cluster, rng):
                     cluster.report(task, TaskState.FAILED, exit_code=1)
 
 
-@pytest.mark.parametrize("seed", range(12, 18))
+@pytest.mark.parametrize("seed", [*range(12, 18), 192])
 def test_no_sequence_of_restarts_and_outages_starts_a_replica_without_its_data(seed):
     rng = random.Random(seed)
     cluster = with_orders(of_a_file(update=START_FIRST) if seed % 2 else of_a_file())
