@@ -5,9 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.time import SECOND
+from stackd.engine.admit.inputs import ForceUpdate
 from stackd.engine.state.task_state import TaskState
 from stackd.spec.stack import Dependency, FailureAction, UpdateConfig
-from tests.support.builders.engine import ToyCluster, a_spec, settings
+from tests.support.builders.engine import TEST_USER, ToyCluster, a_spec, settings
 from tests.unit.engine.releases.outcomes_support import outcome, wait
 
 LIMITED = settings(update=UpdateConfig(monitor_ns=3 * SECOND), max_crashes=3)
@@ -44,6 +45,16 @@ def test_crashes_count_only_after_the_dependencies_have_converged():
         early += crash(cluster, 1)
     assert len(early) > 3
     assert [*early, *crash(cluster, 2)] == ["rolling"] * (len(early) + 1) + ["failed"]
+
+
+def test_earlier_crashes_are_excused_as_soon_as_a_dependency_gets_a_new_version():
+    cluster = ToyCluster()
+    web = ("web", a_spec(), replace(LIMITED, depends_on=(Dependency(service="db"),)))
+    cluster.deploy(("db", a_spec(), settings()), web)
+    cluster.until(lambda: outcome(cluster, "shop_db").state == "converged")
+    assert crash(cluster, 2) == ["rolling"] * 2
+    cluster.submit(ForceUpdate(name="shop_db", principal=TEST_USER))
+    assert cluster.view.outcomes.get(cluster.service("shop_web").id).excused_crashes == 2
 
 
 def test_failed_repair_keeps_its_own_error_when_it_returns_to_a_version_that_crashes():
