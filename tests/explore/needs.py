@@ -150,7 +150,11 @@ class Outcomes(Check):
         if release.is_good and release.partner.is_good and not self.run.rejected:
             self.require(is_live, "a good commit keeps waiting", *_deployed(self.world))
             self.require(state == "converged", "a good commit hasn't converged", state)
-        is_unproven = self.shape.has_staging and not (release.is_good and release.partner.is_good)
+        is_unproven = self.exempt(
+            self.shape.has_staging and not (release.is_good and release.partner.is_good),
+            "It must first be healthy on staging",
+            "specification/sources.md",
+        )
         if (
             not is_unproven
             and STACK in self.run.pushes[self.run.newest_commit].stacks

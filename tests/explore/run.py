@@ -11,6 +11,7 @@ from tests.explore.operations import OPERATIONS, NotApplicable, correct, install
 from tests.explore.shapes import HEAL_SECONDS, SOURCE, STACK, WEB
 from tests.explore.witness import Witness
 from tests.explore.world import CRASHED, KILLED, NODES, REPORT_SECONDS
+from tests.support.exemptions import exempt
 
 MID_FLIGHT_SECONDS = 4
 """By then, a migration is running, or one replica is replaced and the next is starting."""
@@ -369,7 +370,11 @@ class Run:
     def _noticed_end(self, process):
         """Return when the cluster learned that a process had ended. A restored state may still list it as running."""
         forgetting = (at for at, saved_at in self.restores if process.started_at <= saved_at < process.ended_at <= at)
-        return max(forgetting, default=process.ended_at)
+        return exempt(
+            max(forgetting, default=process.ended_at),
+            "a task that has ended since the backup counts as having run until the restore",
+            "specification/problems.md",
+        )
 
     async def settle(self, quiet_seconds=None):
         """Wait until nothing is in progress and the same replicas have served for a while, and then run the checks."""

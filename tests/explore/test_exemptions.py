@@ -49,6 +49,14 @@ def test_each_exemption_quotes_its_condition_from_the_manual(module):
     assert undocumented(module.read_text()) == []
 
 
+def test_exemptions_outside_the_checks_quote_the_manual_too():
+    folders = ("explore", "chaos", "support/simulator", "support/state_checks")
+    sources = [path.read_text() for folder in folders for path in (DOCS.with_name("tests") / folder).rglob("*.py")]
+    calls = [call for source in sources if "exempt(" in source for call in _calls(ast.parse(source), {"exempt", "self.exempt"})]
+    assert len(calls) > 100
+    assert [ast.unparse(call) for call in calls if not _is_in_manual(*map(ast.literal_eval, call.args[1:]))] == []
+
+
 @pytest.mark.parametrize(
     "source",
     [

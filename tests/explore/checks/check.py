@@ -2,6 +2,7 @@
 
 from tests.explore.journal import CORRECTED, RECOVERED
 from tests.explore.shapes import STACK
+from tests.support.exemptions import exempt
 
 PLANNED_WORK = ("drain", "drain-each", "relabel")
 """The operations that take tasks off a node that still works."""
@@ -28,13 +29,7 @@ class Check:
             self.run.violations.setdefault(rule, ", ".join(map(str, details)))
             self.run.log("VIOLATED", rule, *details)
 
-    @staticmethod
-    def exempt(extent, condition, page="specification/guarantees.md"):
-        """Return `extent`, which says whether or how far the words `condition` in the manual weaken the guarantee now.
-
-        test_exemptions.py looks the words up, and rejects exceptions that bypass this method.
-        """
-        return extent
+    exempt = staticmethod(exempt)
 
     def has_met_outage(self, command):
         """Return True if a command has reported the failure of a build that a retry has repaired since."""

@@ -16,6 +16,7 @@ from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import RevisionState
 from stackd.engine.state.view import View
 from stackd.spec.stack import ServiceMode
+from tests.support.exemptions import exempt
 
 
 class RollbackTargets:
@@ -57,8 +58,12 @@ def _release_findings(view: View, release: Release) -> Iterator[str]:
 
 
 def _revision_findings(view: View, revision: Revision) -> Iterator[str]:
-    """A commit that changes no stack answers only for those that are reverted together, and the others have their releases."""
-    judged = revision.changed or set(revision.stacks).difference(revision.independent)
+    independent = exempt(
+        revision.independent,
+        "that changes no stack is judged only by the stacks that have `all`",
+        "reference/source-settings.md",
+    )
+    judged = revision.changed or set(revision.stacks).difference(independent)
     for row in filter(None, map(view.manifests.get, revision.manifests)):
         if row.stack.name in judged:
             yield from _missing_replicas(view, row.stack, is_rollback=bool(revision.back_from))
