@@ -31,7 +31,8 @@ PROGRAM = """
 
 
 def stack_file(release: int, records: Path) -> str:
-    """Return the stack file for one release of the database."""
+    """Return the stack file for one release of the database. Every second one asks for an overlap, which it must not get."""
+    deploy = "{update_config: {order: start-first}}" if release % 2 else "{}"
     return f"""\
 name: {STACK}
 x-stackd: {{executor: auto}}
@@ -50,9 +51,7 @@ services:
       - data:/data
       - {records}:{records}
     stop_grace_period: 3s
-    deploy:
-      restart_policy: {{delay: 200ms}}
-      update_config: {{order: start-first, monitor: 300ms, failure_action: continue}}
+    deploy: {deploy}
 volumes:
   data: {{}}
 """

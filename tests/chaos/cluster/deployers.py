@@ -6,8 +6,9 @@ Each deployer owns one stack, applies successive releases through a random manag
 from __future__ import annotations
 
 import asyncio
+import json
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.chaos.cluster.recorder import (
@@ -18,23 +19,26 @@ from tests.chaos.cluster.recorder import (
     latest_starts,
     processes_of,
 )
+from tests.chaos.cluster.start_records import PIPE
 from tests.chaos.cluster.testbed import IMAGE, NODES, ChaosTestbed
+from tests.support.exemptions import exempt
 
 STEADY_REPLICAS = 4
 STEADY_PARALLELISM = 1
+"""The default, which its file leaves as it is."""
 MAX_MISSES = 2
 """Number of consecutive polls that may count too few tasks. A scan of /proc can miss a task that starts during it."""
 
 RUNNING_SCRIPT = """
         trap 'exit 0' TERM
-        echo "$$RELEASE $$SLOT $$NODE" >> "{records}/$$TASK"
+        echo "{records}/$$TASK $$RELEASE $$SLOT $$NODE" >> {pipe}
         while :; do sleep 3600 & wait; done"""
 FAILING_SCRIPT = """
         exit 3"""
 SLOW_START_SCRIPT = """
         trap 'exit 0' TERM
         sleep 1 & wait
-        echo "$$RELEASE $$SLOT $$NODE" >> "{records}/$$TASK"
+        echo "{records}/$$TASK $$RELEASE $$SLOT $$NODE" >> {pipe}
         while :; do sleep 3600 & wait; done"""
 STARTUP_HEALTHCHECK = """
     healthcheck:
@@ -46,13 +50,11 @@ STARTUP_HEALTHCHECK = """
 @dataclass(frozen=True, kw_only=True)
 class Release:
     """The settings of one release of a test service. `program` is the tasks' script, and `shell` is its interpreter, which may
-    not exist.
+    not exist. `tuning` has further keys of `deploy`.
     """
 
     replicas: int = 3
-    parallelism: int = 2
-    order: str = "stop-first"
-    on_failure: str = "continue"
+    tuning: dict[str, object] = field(default_factory=dict)
     excluded_node: str = "none"
     shell: str = "sh"
     program: str = RUNNING_SCRIPT
@@ -62,6 +64,8 @@ class Release:
         """Return the stack file: one service whose tasks log their start and run until SIGTERM, on any node but
         `excluded_node`.
         """
+        deploy = {"replicas": self.replicas, "placement": {"constraints": [f"node.hostname != {self.excluded_node}"]}}
+        deploy |= self.tuning
         return f"""\
 name: {stack}
 x-stackd: {{executor: auto}}
@@ -77,29 +81,16 @@ services:
     command:
       - {self.shell}
       - -c
-      - |{self.program.format(records=records)}{self.health.format(records=records)}
+      - |{self.program.format(records=records, pipe=records.parent / PIPE)}{self.health.format(records=records)}
     volumes:
-      - {records}:{records}
-    x-stackd:  # all hosts see the same folder, and the replicas are no database
-      volumes: {{host_folders: synced}}
-      update: {{members: never}}
+      - {records.parent}:{records.parent}:ro
     stop_grace_period: 2s
-    deploy:
-      replicas: {self.replicas}
-      restart_policy: {{delay: 200ms}}
-      update_config:
-        parallelism: {self.parallelism}
-        order: {self.order}
-        monitor: 300ms
-        failure_action: {self.on_failure}
-      rollback_config: {{parallelism: {self.parallelism}, monitor: 300ms}}
-      placement: {{constraints: ["node.hostname != {self.excluded_node}"]}}
+    deploy: {json.dumps(deploy)}
 """
 
 
 STEADY = Release(
     replicas=STEADY_REPLICAS,
-    parallelism=STEADY_PARALLELISM,
     excluded_node=f"node{NODES}",
     program=SLOW_START_SCRIPT,
     health=STARTUP_HEALTHCHECK,
@@ -112,23 +103,21 @@ has written its start record, after a delay. This exposes an update that continu
 
 
 class Deployer:
-    """A simulated user who deploys one stack. With `may_roll_back`, the stack may revert to an earlier release."""
+    """A simulated user who deploys one stack. With `continues`, its files say that a failed update goes on."""
 
-    def __init__(
-        self, testbed: ChaosTestbed, recorder: Recorder, stack: str, seed: int, *, may_roll_back: bool = False
-    ) -> None:
+    def __init__(self, testbed: ChaosTestbed, recorder: Recorder, stack: str, seed: int, *, continues: bool = False) -> None:
         self._testbed = testbed
         self._recorder = recorder
         self._stack = stack
         self._rng = random.Random(f"{seed}-{stack}")
-        self._may_roll_back = may_roll_back
+        self._continues = continues
         self._records = testbed.records / stack
         self._records.mkdir(exist_ok=True)
 
     async def deploy_random_releases(self) -> None:
         """Deploy working releases with random settings, forever."""
         while True:
-            await self.deploy(self._random_release("continue"))
+            await self.deploy(self._random_release("continue" if self._continues else ""))
             await self._pause_and_verify()
 
     async def deploy_faulty_releases(self) -> None:
@@ -140,7 +129,7 @@ class Deployer:
             shell, program = self._rng.choice(
                 (("sh", RUNNING_SCRIPT), ("sh", RUNNING_SCRIPT), ("sh", FAILING_SCRIPT), ("no-such-shell", RUNNING_SCRIPT))
             )
-            release = self._random_release(self._rng.choice(("pause", "rollback")), shell=shell, program=program)
+            release = self._random_release(self._rng.choice(("", "", "pause", "rollback")), shell=shell, program=program)
             await self.deploy(release)
             await self._pause_and_verify()
 
@@ -152,7 +141,12 @@ class Deployer:
 
     async def deploy(self, release: Release) -> bool:
         """Deploy the next release of the stack. Return True if the command succeeded."""
-        expected, number = self._recorder.next_release(self._stack, may_roll_back=self._may_roll_back)
+        may_roll_back = exempt(  # a fault can make a good release fail
+            not self._continues,
+            "Each service that the release changed returns to its last working version",
+            "specification/releases.md",
+        )
+        expected, number = self._recorder.next_release(self._stack, may_roll_back=may_roll_back)
         if release.shell != "sh":
             self._recorder.failing.add((self._stack, number))
         file = self._testbed.directory / f"{self._stack}.yaml"
@@ -177,15 +171,14 @@ class Deployer:
         await asyncio.sleep(self._rng.uniform(0.1, 2.0))
         await self.verify_release()
 
-    def _random_release(self, on_failure: str, *, shell: str = "sh", program: str = RUNNING_SCRIPT) -> Release:
-        return Release(
-            replicas=self._rng.randint(1, 5),
-            parallelism=self._rng.randint(1, 3),
-            order=self._rng.choice(("stop-first", "start-first")),
-            on_failure=on_failure,
-            shell=shell,
-            program=program,
-        )
+    def _random_release(self, failure_action: str, *, shell: str = "sh", program: str = RUNNING_SCRIPT) -> Release:
+        """Return a release whose file has the `failure_action`, if any, and half of the time keys that speed its update up."""
+        update: dict[str, object] = {"failure_action": failure_action} if failure_action else {}
+        if self._rng.random() < 0.5:
+            order = self._rng.choice(("stop-first", "start-first"))
+            update |= {"parallelism": self._rng.randint(1, 3), "order": order, "monitor": "300ms"}
+        tuning: dict[str, object] = {"update_config": update} if update else {}
+        return Release(replicas=self._rng.randint(1, 5), tuning=tuning, shell=shell, program=program)
 
 
 async def monitor_minimum_running(recorder: Recorder, stack: str, records: Path) -> None:

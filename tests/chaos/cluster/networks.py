@@ -23,11 +23,10 @@ services:
   web:
     image: {image}
     command: [busybox, httpd, -f, -p, "80", -h, {place}]
-    volumes: ["{place}:{place}"]
+    volumes: ["{place}:{place}:ro"]
     stop_grace_period: 1s
     deploy:
       replicas: 3
-      restart_policy: {{delay: 200ms}}
       placement: {{constraints: ["node.hostname != {elsewhere}"]}}
   client:
     image: {image}
@@ -45,7 +44,6 @@ services:
     stop_grace_period: 1s
     deploy:
       mode: global
-      restart_policy: {{delay: 200ms}}
       placement: {{constraints: ["node.hostname != {elsewhere}"]}}
 """
 """The stack file of the network check. It avoids the Docker node, whose dockerd is outside that node's network namespace and

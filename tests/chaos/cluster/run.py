@@ -50,6 +50,8 @@ from tests.chaos.cluster.testbed import MANAGERS, ChaosTestbed, chaos_testbed, k
 from tests.support.needs import lack_of
 
 RANDOM_STACKS = ("red", "green", "blue")
+CONTINUING_STACK = "red"
+"""Its updates never roll back, so any earlier release that a manager reports for it is a lost change."""
 FAULTY_STACK = "grey"
 STEADY_STACK = "steady"
 SETTLE_SECONDS = 90.0
@@ -61,7 +63,7 @@ FAULT_PHASE_SECONDS = 80.0
 """Length of one fault phase, in seconds. After each phase, the cluster must recover."""
 
 REPORTED_EVENTS = 40
-FINAL_RELEASE = Release(replicas=3, parallelism=2)
+FINAL_RELEASE = Release(replicas=3)
 """The final release that is deployed to every stack."""
 
 
@@ -78,7 +80,7 @@ class Workloads:
     def of(cls, testbed: ChaosTestbed, recorder: Recorder, seed: int) -> Workloads:
         stacks = (*RANDOM_STACKS, FAULTY_STACK, STEADY_STACK)
         return cls(
-            {stack: Deployer(testbed, recorder, stack, seed, may_roll_back=stack == FAULTY_STACK) for stack in stacks},
+            {stack: Deployer(testbed, recorder, stack, seed, continues=stack == CONTINUING_STACK) for stack in stacks},
             {what: Operator(testbed, recorder, seed, what) for what in ("drains", "roles", "looks")},
             Database(testbed, recorder, seed),
             NetworkChecker(testbed, recorder),

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from tests.chaos.cluster.commands import COMMAND_SECONDS, CommandResult, command
 from tests.chaos.cluster.recorder import Recorder, Violation
+from tests.chaos.cluster.start_records import start_records
 from tests.support.hosts.cluster import Cluster, ClusterNode, cluster_of
 from tests.support.hosts.dockerd import PrivateDockerd, private_dockerd
 from tests.support.hosts.small_disks import small_disk
@@ -106,6 +107,7 @@ def chaos_testbed(directory: Path, *, with_engine: bool) -> Iterator[ChaosTestbe
     records = directory / "records"
     records.mkdir()
     with contextlib.ExitStack() as stack:
+        stack.enter_context(start_records(records))
         for number in range(NODES):
             stack.enter_context(small_disk(directory / f"node{number + 1}" / "data", DISK))
         engine = stack.enter_context(private_dockerd(hostname=f"node{NODES}")) if with_engine else None

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from tests.chaos.cluster.commands import CommandResult
-from tests.chaos.cluster.deployers import STEADY, Release
+from tests.chaos.cluster.deployers import STEADY, STEADY_PARALLELISM, Release
 from tests.chaos.cluster.recorder import (
     ExpectedValue,
     Recorder,
@@ -153,10 +153,17 @@ def test_chaos_helper_returns_the_most_recent_task_start_of_each_replica_slot(tm
 
 
 def test_stack_files_deployed_by_the_chaos_run_are_valid() -> None:
-    for release in (STEADY, Release(on_failure="rollback"), Release(shell="no-such-shell", on_failure="pause")):
-        text = release.text("red", 5, Path("/records"))
+    for release in (STEADY, Release(tuning={"update_config": {"failure_action": "pause"}}), Release(shell="no-such-shell")):
+        text = release.text("red", 5, Path("/records/red"))
         assert 'RELEASE: "5"' in text
         load(text)
+
+
+def test_chaos_service_gets_the_defaults_of_one_without_data() -> None:
+    (service,) = load(STEADY.text("steady", 1, Path("/records/steady"))).spec.services
+    assert service.settings.update.failure_action == "rollback"
+    assert service.settings.update.parallelism == STEADY_PARALLELISM
+    assert not service.settings.update_group
 
 
 def test_chaos_command_result_is_classified_as_acknowledged_refused_unknown_or_failed() -> None:
