@@ -40,6 +40,31 @@ async def stopped_service_starts_with_a_bad_release(driver: ScenarioDriver) -> N
     await driver.deploy(first)
 
 
+async def start_first_update_fails_and_pauses(driver: ScenarioDriver) -> None:
+    """Release a program that can't start, with start-first and `failure_action: pause`. No old task may stop."""
+    await driver.deploy(first := a_service(replicas=2, order=UpdateOrder.START_FIRST))
+    old = {task.id for task in driver.running}
+    await driver.start_deploy(with_image(first, "img:fails-at-start"))
+    await driver.until_update_is(RolloutState.PAUSED)
+    await asyncio.sleep(30.0)
+    if {task.id for task in driver.tasks_in(TaskState.RUNNING)} != old:
+        raise Violation("a paused start-first update has stopped an old task")
+    await driver.deploy(first)
+
+
+async def task_crashes_while_its_dependency_is_updated(driver: ScenarioDriver) -> None:
+    """Crash a task while its database is starting, and again later. Only the second crash may count for `max_attempts`."""
+    web = a_service(max_attempts=1, healthy="db")
+    await driver.deploy(a_service("db"), web)
+    await driver.start_deploy(a_service("db", "img:starts-in-30s"), web)
+    await asyncio.sleep(5.0)
+    driver.crash(driver.running[0])
+    await driver.cluster.wait_converged()
+    driver.crash(second := driver.running[0])
+    await driver.until(lambda: any(task.id != second.id for task in driver.running), "its only counted restart runs")
+    await driver.cluster.wait_converged()
+
+
 async def update_is_reverted_before_its_proof(driver: ScenarioDriver) -> None:
     """Crash a start-first task, and return to the old spec while its retry is watched. The old task never stops."""
     first = a_service(order=UpdateOrder.START_FIRST, failure_action=FailureAction.CONTINUE)
@@ -116,6 +141,8 @@ UPDATE_SCENARIOS = (
     task_is_stopped_before_its_node_hears_of_it,
     release_crashes_after_its_monitor_period,
     stopped_service_starts_with_a_bad_release,
+    start_first_update_fails_and_pauses,
+    task_crashes_while_its_dependency_is_updated,
     update_is_reverted_before_its_proof,
     update_stalls_at_its_second_replica,
 )
