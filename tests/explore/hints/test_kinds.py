@@ -18,6 +18,7 @@ FOLLOWED_ELSEWHERE = {
     "outside-volumes": "tests/integration/node/test_files_outside_volumes.py",
     "older-commit": "tests/explore/test_notices.py",
     "pushed-images": "tests/age/life.py",
+    "reboot": "tests/integration/cluster/test_node_reboot.py",
     "stack-order": "tests/explore/test_needed_stacks.py",
     "token": "tests/unit/manager/notify/test_token_expiries.py",
 }

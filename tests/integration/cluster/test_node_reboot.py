@@ -184,7 +184,11 @@ def test_nothing_changes_for_a_wrong_host_a_refusal_or_a_reboot_that_fails(tmp_p
         (worker.folder / "bin/reboot").write_text("#!/bin/sh\necho Operation inhibited >&2; exit 1\n")
         said = site.run(f"stackd node reboot {worker.login}", code=1)
         assert "Operation inhibited" in said
-        site.run(re.search("end its reboot with `(.*?)`", said)[1])
+        hint = re.search("end its reboot with (`.*?`)", said)[1]
+        (problem,) = (problem for problem in manager.node.status().problems if problem.kind == "reboot")
+        assert problem.next.endswith(hint)
+        site.run(hint.strip("`"))
+        assert "reboot" not in site.run("stackd status", code=None)
         assert (site.reboots, availabilities(site)) == ([], ["active", "active"])
 
         said = site.run(f"stackd node reboot {worker.login} --run 'sleep 100' --timeout 5s", code=4)
