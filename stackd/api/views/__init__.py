@@ -14,6 +14,7 @@ from stackd.api.views.environments import *
 from stackd.api.views.events import *
 from stackd.api.views.files import *
 from stackd.api.views.ingress import *
+from stackd.api.views.mirrors import *
 from stackd.api.views.networks import *
 from stackd.api.views.nodes import *
 from stackd.api.views.plans import *

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from stackd.api.views.base import View
 from stackd.api.views.ingress import EntryNameView, NameView
+from stackd.api.views.mirrors import MirrorView
 from stackd.api.views.problems import ProblemView
 from stackd.api.views.services import StackView
 from stackd.api.views.sources import SourceView
@@ -77,3 +78,4 @@ class StatusView(View, frozen=True, kw_only=True):
     entry_dns: tuple[EntryNameView, ...] = ()
     """The DNS records that follow the entry nodes."""
     missing_backups: tuple[MissingBackupView, ...] = ()
+    mirrors: tuple[MirrorView, ...] = ()

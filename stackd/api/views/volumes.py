@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from stackd.api.views.base import View
+from stackd.api.views.mirrors import MirrorView
 from stackd.api.views.problems import WarningView
 
 
@@ -46,6 +47,8 @@ class VolumeView(View, frozen=True, kw_only=True):
     """False for a copy that backups don't cover, such as a host folder that no `backup.folders` names."""
     anonymous_path: str = ""
     """For a kept anonymous volume, its path in the container."""
+    mirror: MirrorView | None = None
+    """The mirror that has this copy's data, or is getting it."""
 
 
 class LeavePlan(View, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ from stackd.base.formatting import format_binary_size
 from stackd.base.time import Instant
 from stackd.cli.render.formats import format_details, table
 from stackd.cli.render.humanize import SHORT_ID, ago, yes_no
+from stackd.cli.render.mirrors import mirror_cell, mirror_details
 
 _SERVICES_SHOWN = 3
 
@@ -44,10 +45,14 @@ def _services(names: Sequence[str]) -> str:
 
 
 def volume_table(volumes: Sequence[VolumeView], now: Instant) -> str:
-    rows = [
+    headers: tuple[str, ...] = ("NAME", "NODE", "STATE", "USED BY", "WRITTEN SINCE", "LAST BACKUP")
+    rows: list[tuple[str, ...]] = [
         (one.name, _node_of(one), one.state, _users_of(one), ago(one.since, now), _last_backup(one, now)) for one in volumes
     ]
-    return table(("NAME", "NODE", "STATE", "USED BY", "WRITTEN SINCE", "LAST BACKUP"), rows)
+    if any(volume.mirror for volume in volumes):
+        headers = (*headers, "MIRROR")
+        rows = [(*row, mirror_cell(volume)) for row, volume in zip(rows, volumes, strict=True)]
+    return table(headers, rows)
 
 
 def _users_of(volume: VolumeView) -> str:
@@ -71,6 +76,7 @@ def format_volume(one: VolumeView, now: Instant) -> str:
             "Node": _node_of(one),
             "State": one.state,
             "Used by": ", ".join(one.used_by),
+            **mirror_details(one),
             "Anonymous at": one.anonymous_path,
             "Written since": ago(one.since, now),
             "Last backup": f"{_last_backup(one, now)}, {one.backup.snapshot} in {one.backup.target}" if one.backup else "",

@@ -19,6 +19,7 @@ from stackd.api.views import ACT, KNOW
 from stackd.base.errors import StackdError
 from stackd.base.ids import ServiceId
 from stackd.base.time import SECOND, Instant
+from stackd.daemon.listeners.mirror_metrics import mirror_metrics
 from stackd.daemon.listeners.route_metrics import route_metrics
 from stackd.daemon.listeners.service_metrics import replica_metrics, service_metrics
 from stackd.daemon.metrics import Metrics
@@ -117,6 +118,7 @@ async def gather_state(view: View, gauges: Gauges) -> None:
     disks = ((node_name(view, row.id), row.description.disks) for row in view.node_statuses.values())
     usage = {name: max(disk.fullest_percent for disk in own) / 100 for name, own in disks if own}
     gauges.by("stackd_node_disk_used_ratio", "Fraction in use of each node's fullest disk.", "node", sorted(usage.items()))
+    gauges.families += mirror_metrics(view)
     rollouts = await _count(view.rollouts.values(), lambda row: str(row.state))
     gauges.by("stackd_rollouts", "Rolling updates by state.", "state", rollouts)
     active = [row for row in view.rollouts.values() if row.state in ACTIVE_ROLLOUT_STATES]

@@ -100,5 +100,6 @@ def _filter_status(access: LimitedAccess, status: StatusView) -> StatusView:
         kept_builds=_visible(access, status.kept_builds),
         missing_backups=_visible(access, status.missing_backups),
         backups=tuple(backup for backup in status.backups if access.sees_volume(backup.volume, backup.node)),
+        mirrors=tuple(mirror for mirror in status.mirrors if any(map(access.owns_volume, mirror.volumes))),
         names=tuple(name for name in status.names if access.owns_service(name.service)),
     )

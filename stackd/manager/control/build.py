@@ -137,7 +137,7 @@ class Control(DaemonHandlers):
             ReleaseHandlers(writer, revisions),
             DataRollbackHandlers(writer, revisions, backups),
             RehearsalHandlers(writer),
-            VolumeHandlers(view, execute, lambda copy: show().volume(copy)),
+            VolumeHandlers(view, execute, lambda: show().volumes()),
             SopsKeyHandlers(view, execute, sealer),
             SourceHandlers(view, status.sources, execute, sealer, planner.approve_as_planned),
             PreviewHandlers(writer, sealer, off_loop),

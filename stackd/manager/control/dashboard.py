@@ -194,7 +194,7 @@ class DashboardHandlers:
             "stacks": self._show.whole("the applications", lambda: application_views(view, status), lambda _: status.stacks),
             "services": sorted((known.shown for known in self._services.values()), key=lambda shown: shown.name),
             "nodes": sorted((known.shown for known in self._nodes.values()), key=lambda shown: shown.hostname),
-            "volumes": [self._show.volume(copy) for copy in view.volumes.values()],
+            "volumes": self._show.volumes(),
             "revisions": self._show.history(limit=REVISIONS_SHOWN),
             "events": self._events(view),
         }

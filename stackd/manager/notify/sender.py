@@ -25,6 +25,7 @@ from stackd.engine.admit.inputs import ReportNotifications
 from stackd.engine.admit.policy.isolation import may_share
 from stackd.engine.state.model import Cluster, Revision, Service, Source
 from stackd.engine.state.model.builds import Build
+from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.model.outcomes import ServiceOutcome
 from stackd.engine.state.sources.ownership import is_cluster_credential, is_foreign_secret
 from stackd.engine.state.status import NodeStatus, Rollout, SourceStatus, TaskStatus, Volume
@@ -81,6 +82,7 @@ NOTIFY_WATCHES = (
     TaskStatus,
     NodeStatus,
     Volume,
+    Mirror,
     Cluster,
 )
 """Record types whose changes can trigger a notification."""

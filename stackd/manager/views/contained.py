@@ -41,6 +41,7 @@ from stackd.manager.core.faults import FaultLog, Work
 from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.lookup import node_name
 from stackd.manager.core.writer import Writer
+from stackd.manager.views.mirrors.listing import left_copy_views, mirror_view_of
 from stackd.manager.views.nodes.listing import node_view
 from stackd.manager.views.releases.revisions import history, revision_view
 from stackd.manager.views.services.listing import service_view
@@ -241,9 +242,16 @@ class ContainedViews:
 
     def volume(self, copy: Volume) -> VolumeView:
         known = {"name": copy.name, "node": copy.hostname or copy.node_id, "node_id": copy.node_id, "state": "error"}
-        return self._of(
-            copy, "volume", copy.name, lambda: volume_view(self.view, copy), lambda _: placeholder(VolumeView, **known)
-        )
+
+        def build() -> VolumeView:
+            return msgspec.structs.replace(volume_view(self.view, copy), mirror=mirror_view_of(self.view, copy))
+
+        return self._of(copy, "volume", copy.name, build, lambda _: placeholder(VolumeView, **known))
+
+    def volumes(self) -> list[VolumeView]:
+        """Return all copies of volumes, including those that a mirror has left on a node."""
+        left = self.part("the old copies of mirrors", lambda: left_copy_views(self.view))
+        return [*map(self.volume, self.view.volumes.values()), *left]
 
     def event(self, event: Event, build: Callable[[View, Event], EventView]) -> EventView:
         """Convert a stored event to its API form with `build`, or return a placeholder with its basic fields if that raises."""

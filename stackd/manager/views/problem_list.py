@@ -23,6 +23,7 @@ from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.hazards.reports import hazard_problems
 from stackd.manager.views.images.image_lookups import lookup_problems
 from stackd.manager.views.images.pushed_images import pushed_image_problems
+from stackd.manager.views.mirrors.problems import MIRROR, mirror_problems
 from stackd.manager.views.nodes.disks import disk_problems
 from stackd.manager.views.nodes.encryption import encryption_problems
 from stackd.manager.views.nodes.members import member_problems
@@ -74,6 +75,7 @@ _CAUSES_FIRST = {
     "restore": -1,
     AUTO_RESTORE: -1,
     "volume": 0,
+    MIRROR: 0,
     "duplicate-node": 0,
     "node": 0,
     "disk": 0,
@@ -113,6 +115,7 @@ FINDERS = (
     Finder("limits", lambda view, _now: limit_problems(view)),
     Finder("data", data_problems),
     Finder("automatic restores", auto_restore_problems),
+    Finder("mirrors", mirror_problems),
     Finder("members", lambda view, _now: member_problems(view)),
     Finder("volumes", lambda view, _now: volume_option_problems(view)),
     Finder("files from git", lambda view, _now: file_conflict_problems(view)),

@@ -15,6 +15,7 @@ from stackd.manager.core.ingress_activity import IngressActivity
 from stackd.manager.core.status_summary import summarize_status
 from stackd.manager.views.contained import ContainedViews
 from stackd.manager.views.loss_costs import single_points
+from stackd.manager.views.mirrors.listing import mirror_views
 from stackd.manager.views.overview import overview_of
 from stackd.manager.views.problem_list import list_problems
 from stackd.manager.views.releases.revisions import change_position, revision_label
@@ -73,6 +74,7 @@ def status_view(
         single_points=show.whole("the single points of failure", lambda: single_points(view), lambda _: None),
         cluster_backup=cluster_backup_view(view),
         missing_backups=show.part("the missing backups", lambda: missing_backups(view)),
+        mirrors=show.part("the mirrors", lambda: mirror_views(view)),
     )
 
 

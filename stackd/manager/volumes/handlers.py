@@ -35,15 +35,14 @@ Command = Callable[..., Awaitable[None]]
 class VolumeHandlers:
     """RPC handlers for volumes."""
 
-    def __init__(self, view: Callable[[], View], command: Command, show: Callable[[Volume], VolumeView]) -> None:
+    def __init__(self, view: Callable[[], View], command: Command, show: Callable[[], list[VolumeView]]) -> None:
         self._show = show
         self._view = view
         self._command = command
 
     @handles(VOLUMES)
     async def volumes(self, request: Empty, caller: Caller) -> Volumes:
-        rows = sorted(self._view().volumes.values(), key=lambda row: (row.name, row.hostname, row.node_id))
-        return Volumes(items=tuple(map(self._show, rows)))
+        return Volumes(items=tuple(sorted(self._show(), key=lambda copy: (copy.name, copy.node, copy.node_id))))
 
     @handles(RELEASE_VOLUME)
     async def release_volume(self, request: ReleaseVolumeRequest, caller: Caller) -> Empty:

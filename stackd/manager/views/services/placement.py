@@ -21,7 +21,7 @@ from stackd.engine.schedule.writer_gate import VOLUME_SHARED
 from stackd.engine.state.model import Service, Task
 from stackd.engine.state.nodes.constraints import matches, parsed, value_of
 from stackd.engine.state.nodes.versions import is_outdated
-from stackd.engine.state.services.task_waits import EXCUSED, VOLUME_MISSING, WRITER_LOST
+from stackd.engine.state.services.task_waits import EXCUSED, MIRROR_UNAVAILABLE, VOLUME_MISSING, WRITER_LOST
 from stackd.engine.state.values import Availability, NodeState
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import node_argument
@@ -274,7 +274,7 @@ _INSTEAD = {"schedule.constraints": "change the constraints", "schedule.volume_e
 def advice_on_placement(view: View, service: Service, task: Task) -> Remedies:
     """Return the changes that give a pending task a node, the easiest first."""
     code = view.status_of(task.id).reason
-    if not code or code in (*EXCUSED, VOLUME_MISSING, VOLUME_SHARED, WRITER_LOST):
+    if not code or code in (*EXCUSED, MIRROR_UNAVAILABLE, VOLUME_MISSING, VOLUME_SHARED, WRITER_LOST):
         return ()  # no other node would help, and the reason or the missing node's problem has the commands
     if change := change_for(view, service, task):
         return (change, _INSTEAD.get(code, "add a node"))

@@ -19,6 +19,7 @@ import { cluster, slotsByService, state } from './store.js';
 import { topology } from './topology.js';
 import { usageSection } from './usage.js';
 import { variablesSection } from './variables.js';
+import { mirrorSection } from './mirrors.js';
 import { serviceOf, volumeTable } from './volumes.js';
 import { whyButton } from './why.js';
 import {
@@ -118,6 +119,7 @@ export function stackView(ui, name, only) {
     !only && variablesSection(ui, stack, shown),
     routes.length > 0 && h('section.wide', { key: 'routes' }, h('h2', {}, 'Host names'), routeTable(routes)),
     volumes.length > 0 && h('section.wide', { key: 'volumes' }, h('h2', {}, 'Volumes'), volumeTable(volumes)),
+    mirrorSection(cluster().mirrors?.filter((mirror) => shown.some((service) => mirror.services.includes(service.name))), 'section.wide'),
     !only && stack.rehearsals?.length > 0 && rehearsals(stack.rehearsals),
     usageSection(ui, name, only),
     h(

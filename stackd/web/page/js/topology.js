@@ -34,7 +34,7 @@ function boxesOf(services, routes, volumes) {
     ...volumes.map((volume) => ({
       id: volumeId(volume),
       name: volume.name,
-      detail: `volume on ${volume.node}`,
+      detail: volume.mirror?.state === 'whole' && volume.used_by.length ? `on ${volume.node} and ${volume.mirror.secondary}` : `volume on ${volume.node}`,
       status: volume.node_state === 'ready' ? 'ok' : 'bad',
       href: '#/volumes',
       to: [],

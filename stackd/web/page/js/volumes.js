@@ -1,6 +1,7 @@
 // The Volumes view: where each volume's data is, which tasks use it, and its last backup.
 
 import { h } from './dom.js';
+import { mirrorSection, mirrorNote } from './mirrors.js';
 import { problemSection } from './problems.js';
 import { cluster, isLimited, problems, state } from './store.js';
 import { NOT_FOR_LIMITED, ago, bytes, labelled, serviceLink, table, withCode } from './format.js';
@@ -9,8 +10,9 @@ export function volumesView() {
   const volumes = [...state.volumes.values()];
   return [
     h('header.title', { key: 'title' }, h('h1', {}, 'Volumes and backups')),
-    problemSection((problem) => /backup|volume/.test(problem.kind) || problem.kind === 'disk'),
+    problemSection((problem) => /backup|volume|mirror/.test(problem.kind) || problem.kind === 'disk'),
     h('section', { key: 'volumes' }, volumeTable(volumes) || h('p', {}, isLimited() ? 'None of your services has a volume.' : 'No service has a volume.')),
+    mirrorSection(cluster().mirrors, 'section.spaced'),
     h('section.spaced', { key: 'cluster' }, h('h2', {}, 'Cluster state'), clusterBackup()),
   ];
 }
@@ -32,7 +34,7 @@ export const volumeTable = (volumes) =>
       .toSorted((a, b) => a.name.localeCompare(b.name) || a.node.localeCompare(b.node))
       .map((volume) => [
         volume.name,
-        volume.node_state === 'ready' ? volume.node : labelled('bad', `${volume.node} (${volume.node_state})`),
+        [volume.node_state === 'ready' ? volume.node : labelled('bad', `${volume.node} (${volume.node_state})`), mirrorNote(volume)],
         volume.used_by.length
           ? volume.used_by.map((task, i) => [i > 0 && ', ', serviceLink(serviceOf(task), task)])
           : h('span.muted', {}, `nothing (${volume.state})`),
