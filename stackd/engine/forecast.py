@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 import msgspec
 from msgspec.structs import replace
 
-from stackd.base.ids import ServiceId, TaskId
+from stackd.base.ids import NodeId, ServiceId, TaskId
 from stackd.base.time import HOUR, MILLISECOND, SECOND, Duration, Instant, after
 from stackd.engine.admit.admission import admit
 from stackd.engine.admit.inputs import (
@@ -30,6 +30,7 @@ from stackd.engine.admit.inputs import (
     ReportTasks,
     Wake,
 )
+from stackd.engine.forecast_mirrors import assumed_reports
 from stackd.engine.orchestrate.served_ports import awaited_ports
 from stackd.engine.slots.jobs.attempts import is_finishing
 from stackd.engine.slots.ordering.update_order import update_blockers
@@ -41,6 +42,7 @@ from stackd.engine.slots.slots import is_lost, spec_of
 from stackd.engine.slots.volumes.reported_data import assumed_data, shared_folders
 from stackd.engine.state.dirty import PREVIEWS, Dirty
 from stackd.engine.state.draft import drafting
+from stackd.engine.state.mirrors.waits import is_connected
 from stackd.engine.state.model import Service, Stack, Task
 from stackd.engine.state.model.outcomes import Cause, CauseKind, ServiceOutcome
 from stackd.engine.state.services.task_waits import (
@@ -165,7 +167,13 @@ _STATE_AFTER = {
 """Task state that results from each agent operation. WAIT applies only to jobs, since other tasks keep running."""
 
 
-_Event = Wake | ReportTasks | ReportCheckpoint | TaskStatus | JudgeCanary | PauseService | ReportSurvey | RecordRestore
+class _MirrorLook:
+    """The moment at which the nodes look at their mirrors. Their reports are made only then, so that none is outdated."""
+
+
+_Event = (
+    Wake | ReportTasks | ReportCheckpoint | TaskStatus | JudgeCanary | PauseService | ReportSurvey | RecordRestore | _MirrorLook
+)
 
 
 class ForecastRun:
@@ -189,6 +197,8 @@ class ForecastRun:
         self._scanned = 0
         self._image_checks: dict[ServiceId, Duration] = {}
         self._shared_folders: set[str] = set()
+        self._connected: set[NodeId] = set()
+        self._is_look_due = False
         self.result = Forecast(replies=(), view=store.view)
 
     def begin(self, inputs: Sequence[Input]) -> Forecast:
@@ -203,6 +213,7 @@ class ForecastRun:
         now = self._start
         self._shared_folders = shared_folders(self._store.view, self._store.view.services.values())
         self._image_checks = _image_checks(self._store.view)
+        self._connected = {node.id for node in self._store.view.nodes.values() if is_connected(self._store.view, node.id)}
         for task in self._store.view.tasks.values():
             self._records[task.service_id] += 1
             self._running[task.service_id] += _runs(self._store.view, task)
@@ -263,6 +274,9 @@ class ForecastRun:
             if isinstance(event, Wake):
                 inputs.append(event)
                 services.update(event.services, event.unfilled)
+            elif isinstance(event, _MirrorLook):
+                self._is_look_due = False
+                inputs += assumed_reports(self._store.view, self._connected)
             elif not isinstance(event, TaskStatus):
                 inputs.append(event)
             elif self._expected.get(event.id) is event and (task := self._store.view.tasks.get(event.id)) is not None:
@@ -309,6 +323,9 @@ class ForecastRun:
             self.result.moments.append(ForecastEvent(passed, task.service_id, task, action, reason))
             self.result.settled_after[task.service_id] = passed
         self._count(task_events)
+        if view.mirrors and not self._is_look_due:
+            self._is_look_due = True
+            self._push(after(now, self._timings.prepare_ns), _MirrorLook())
         for row in transaction.puts:
             if isinstance(row, Service) and (not row.removing or is_finishing(row)) and (found := update_blockers(view, row)):
                 self.result.waits.setdefault(row.id, found[0].condition)
