@@ -165,6 +165,8 @@ class NodeLossView(View, frozen=True, kw_only=True):
     """For a drain, the anonymous volumes and the data in containers whose tasks would stop until the node returns."""
     databases: tuple[str, ...] = ()
     """For a drain, the tasks of databases that would stop until the node returns."""
+    mirrors: tuple[str, ...] = ()
+    """The effects on the mirrors that have a copy on the node. For a drain, also the databases that a mirror would help."""
 
 
 def _plan_targets(request: PlanSourceRequest) -> Targets:

@@ -26,7 +26,7 @@ def node_loss_text(loss: NodeLossView, now: Instant) -> str:
     for volume in loss.volumes:
         backup = f"last backed up {ago(volume.backed_up_at, now)}" if volume.backed_up_at else "no backup, so its data is lost"
         lines.append(f"volume {volume.name}: {backup}")
-    lines += loss.left_behind
+    lines += (*loss.mirrors, *loss.left_behind)
     lines.append(shortfall_table(loss) if loss.services else "No service would be left with fewer tasks.")
     return "\n".join(lines)
 

@@ -34,6 +34,7 @@ from stackd.engine.state.volumes.task_data import is_pinned, kept_volumes
 from stackd.engine.update.rollout import failure_action_yields
 from stackd.manager.core.lookup import node_name
 from stackd.manager.views.loss_costs import NO_OTHER_ENTRY, loss_costs, quorum_loss
+from stackd.manager.views.mirrors.losses import drain_effects, follows_mirror, has_second_copy, mirror_effects
 from stackd.manager.views.nodes.members import drain_warnings
 from stackd.manager.views.replica_counts import desired_task_count
 from stackd.manager.views.volumes.drain_stops import drain_stops, stopped_databases
@@ -112,13 +113,15 @@ def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, 
     after = _without_node(state, node, abandoned, drain=drain)
     left_behind = data_left_behind(view, after, view.tasks_of_node(node))
     if drain:
+        databases = stopped_databases(view, node)
         return NodeLossView(
             node=name,
             services=_shortfalls_in(view, after, node, drain=True),
             left_behind=left_behind,
             members=tuple(drain_warnings(view, node)),
             stops=drain_stops(view, node),
-            databases=stopped_databases(view, node),
+            databases=databases,
+            mirrors=tuple(drain_effects(view, node, databases)),
         )
     quorum = quorum_loss(view, node)
     return NodeLossView(
@@ -127,8 +130,9 @@ def node_loss(state: Store, node: NodeId, abandoned: Abandoned = lambda: False, 
         volumes=tuple(
             LostVolumeView(name=copy.name, backed_up_at=rfc3339(copy.backup.at) if copy.backup else None)
             for copy in sorted(view.volumes_on(node), key=lambda copy: copy.name)
-            if copy.since and not copy.removing and not is_disposable(view, copy)
+            if copy.since and not copy.removing and not is_disposable(view, copy) and not has_second_copy(view, copy)
         ),
+        mirrors=tuple(mirror_effects(view, node, has_quorum=not quorum)),
         left_behind=left_behind,
         quorum=quorum,
         ingress=_ingress_loss(view, node),
@@ -157,7 +161,8 @@ def loss_report(state: Store, abandoned: Abandoned = lambda: False) -> LossRepor
 def _placement_costs(state: Store, node: NodeId, abandoned: Abandoned) -> Iterator[LossCostView]:
     """Yield the services whose tasks no other node could take. Those that wait for their data have a line for that."""
     view = state.view
-    pinned = {task.service_id for task in view.tasks_of_node(node) if is_live(task) and is_pinned(view, task)}
+    live = filter(is_live, view.tasks_of_node(node))
+    pinned = {task.service_id for task in live if is_pinned(view, task) and not follows_mirror(view, task)}
     with_data = {service.name for service in _services_on(view, node) if service.id in pinned}
     for short in _shortfalls(state, node, abandoned):
         if short.service not in with_data:

@@ -24,6 +24,8 @@ from stackd.engine.state.volumes.persistent_volumes import is_folder
 from stackd.engine.state.volumes.task_data import copies_of_service, describe_data, users_of
 from stackd.manager.core.lookup import node_name
 from stackd.manager.images.builder_choice import source_builder
+from stackd.manager.views.mirrors.listing import mirror_view_of
+from stackd.manager.views.mirrors.losses import has_second_copy, way_to_mirror
 from stackd.manager.views.volumes.shared_files import SEVERAL_NODES_HINT
 from stackd.spec.stack import ServiceMode, WhenLost
 
@@ -165,6 +167,8 @@ def _volume_costs(view: View) -> Iterator[NodeCost]:
     for copy in view.volumes.values():
         if not copy.since or copy.removing or copy.node_id not in view.nodes or is_disposable(view, copy):
             continue
+        if has_second_copy(view, copy):
+            continue
         names = sorted({holder.service for holder in users_of(view, copy)})
         users = [service for service in filter(None, map(view.service_named, names)) if _needs_data(service)]
         if not users:
@@ -173,7 +177,7 @@ def _volume_costs(view: View) -> Iterator[NodeCost]:
             kind="data",
             subject=copy.name,
             effect=f"the {describe_data(copy)} of {', '.join(service.name for service in users)} is lost",
-            remedy=_data_remedy(copy, users),
+            remedy=_data_remedy(view, copy, users),
             backed_up_at=rfc3339(copy.backup.at) if copy.backup else None,
         )
         yield NodeCost(copy.node_id, cost)
@@ -183,7 +187,17 @@ def _needs_data(service: Service) -> bool:
     return service.settings.when_lost is not WhenLost.EMPTY
 
 
-def _data_remedy(copy: Volume, users: list[Service]) -> str:
+def _data_remedy(view: View, copy: Volume, users: list[Service]) -> str:
+    if (mirror := mirror_view_of(view, copy)) is not None:
+        ways = "; or ".join(mirror.choices) if mirror.has_fault else "wait until it is whole"
+        return f"its mirror is {mirror.progress}: {ways}"
+    remedy = _backup_remedy(copy, users)
+    if way := way_to_mirror(view, copy, users):
+        return f"{remedy}; to lose no write, {way}"
+    return remedy
+
+
+def _backup_remedy(copy: Volume, users: list[Service]) -> str:
     has_backup = copy.backup is not None and bool(copy.backup.at)
     if has_backup and is_folder(copy.name):
         return "use a named volume in its place, which `x-stackd: {volumes: {when_lost: restore}}` can bring back by itself"

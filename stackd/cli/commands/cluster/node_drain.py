@@ -12,7 +12,7 @@ from stackd.api.control.plans import PLAN_NODE_LOSS, NodeLossView, PlanNodeLossR
 from stackd.api.control.service import NODES, TASKS, ListRequest
 from stackd.api.control.volumes import VOLUMES
 from stackd.api.rpc.method import Empty
-from stackd.api.views import NodeView
+from stackd.api.views import MirrorState, MirrorView, NodeView
 from stackd.base.errors import Refused, StackdError
 from stackd.cli.core.confirm import ask
 from stackd.cli.core.invocation import Daemon, Invocation
@@ -77,6 +77,8 @@ def _print_stops(daemon: Daemon, target: NodeView, loss: NodeLossView) -> bool:
     if lines:
         heading = f"These tasks will stop until {target.hostname} is active again, unless you move their volumes first:"
         click.echo("\n  ".join((heading, *lines)), err=True)
+    for line in loss.mirrors:
+        click.echo(f"note: {line}", err=True)
     return bool(lines)
 
 
@@ -87,6 +89,7 @@ def _volumes_in_the_way(daemon: Daemon, target: NodeView, described: Container[s
         (one.name, [slot for slot in one.used_by if _is_replicated_task(slot)])
         for one in volumes
         if one.node_id == target.id and one.pins_tasks and one.name not in described
+        if one.mirror is None or not one.mirror.can_switch
     )
     stopping = {name: slots for name, slots in held if slots}
     if not stopping:
@@ -97,12 +100,24 @@ def _volumes_in_the_way(daemon: Daemon, target: NodeView, described: Container[s
         if one.id != target.id and (one.state, one.availability) == _SCHEDULABLE
     ]
     to = candidates[0] if len(candidates) == 1 else "NODE"
+    mirrors = {volume.name: volume.mirror for volume in volumes if volume.mirror and volume.node_id == target.id}
     for name, slots in stopping.items():
+        if name in mirrors:
+            yield slots, _way_to_switch(mirrors[name])
+            continue
         which = f" --node {target.hostname}" * (sum(one.name == name and bool(one.used_by) for one in volumes) > 1)
         arguments = f"{shlex.quote(name)}{which} --to {to}"
         by_hand = f"once it has stopped, copy the folder and run `stackd volume abandon {arguments}`"
         how = by_hand if name.startswith("/") else f"`stackd volume move {arguments}`"
         yield slots, how
+
+
+def _way_to_switch(mirror: MirrorView) -> str:
+    if mirror.state == MirrorState.WHOLE:
+        activate = f"`stackd node update --availability active {mirror.secondary}`"
+        return f"{mirror.secondary} has the second copy, but takes no tasks: {activate}"
+    ways = "; or ".join(mirror.choices) if mirror.has_fault else "wait until `stackd volume ls` shows it as whole"
+    return f"its mirror is {mirror.progress}, and can't switch over: {ways}"
 
 
 def _is_replicated_task(slot: str) -> bool:

@@ -27,6 +27,7 @@ from stackd.engine.state.volumes.copies import copy_on, node_argument
 from stackd.engine.state.volumes.outside_data import containers_with_data
 from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.engine.state.volumes.task_data import DataKind, holder_of, is_pinned, kind_of, pinning_data
+from stackd.manager.views.mirrors.losses import can_switch_over
 from stackd.spec.stack import TaskSpec, WhenLost
 
 _MAY_START_EMPTY = "if the files may be lost, set `x-stackd: {volumes: {when_lost: empty}}`"
@@ -38,6 +39,8 @@ def stopped_databases(view: View, node_id: NodeId) -> tuple[str, ...]:
     for task in view.tasks_of_node(node_id):
         service = view.services.get(task.service_id)
         if service is None or service.iteration or not is_live(task) or not runs_program(view, task):
+            continue
+        if can_switch_over(view, task):
             continue
         if _is_database(view, service, task) and not can_move(view, task) and not _runs_elsewhere(view, service, task):
             names.add(f"{service.name}.{task.slot}" if task.slot else service.name)

@@ -31,6 +31,7 @@ const lossDetails = (loss) =>
       loss.ingress,
       ...(loss.sources ?? []).map((cost) => `${cost.effect}; ${cost.remedy}`),
       ...loss.volumes.map((one) => [`volume ${one.name}: `, one.backed_up_at ? ['last backed up ', ago(one.backed_up_at)] : 'no backup']),
+      ...(loss.mirrors ?? []),
       ...loss.services.map((one) => `${one.service}: ${one.running} of ${one.wanted} tasks; ${one.reason}`),
       !loss.services.length && 'No service would be left with fewer tasks.',
     ].map((line) => line && h('li', {}, typeof line === 'string' ? withCode(line) : line)),

@@ -12,7 +12,7 @@ from stackd.api.control.backups import MOVE_VOLUME, MovedView, MoveProgress
 from stackd.api.control.plans import PLAN_NODE_LOSS, CommandPlan, DrainStopView, NodeLossView
 from stackd.api.control.service import SERVICES, Services
 from stackd.api.control.volumes import ReleaseVolumeRequest, RemoveVolumeRequest
-from stackd.api.views import BackupView, VolumeView
+from stackd.api.views import BackupView, MirrorView, VolumeView
 from tests.support.fakes.cli_runner import CliRunner
 from tests.support.fakes.control_service import a_node, a_service
 
@@ -128,3 +128,37 @@ def test_script_needs_yes_to_drain_a_node_with_a_database(stackd: CliRunner, opt
     assert "  shop_db.1: `stackd volume move shop_data --to NODE`\n  wiki_db is a database that no other" in ended.err
     assert ("needs --yes to stop shop_db.1, wiki_db" in ended.err) is (options == ("--dry-run",))
     assert any(isinstance(request, UpdateNodeRequest) for request in stackd.control.requests) is (options == ("--yes",))
+
+
+def a_mirror(state="whole", **fields):
+    given = {"volumes": ("shop_data",), "primary": "east", "secondary": "west", "size_bytes": 4 << 30, "used_bytes": 1 << 30}
+    return MirrorView(id="m", state=state, **given | fields)
+
+
+def test_volumes_show_their_mirror_and_its_old_copies(stackd: CliRunner) -> None:
+    mirror = a_mirror("catching-up", synced_percent=40, message="east is sending", left_on=("north",))
+    stackd.control.volume_list = (a_copy(mirror=mirror), a_copy("north", state="stale", used_by=(), mirror=mirror))
+    header, current, left = stackd("volume", "ls").out.splitlines()
+    assert header.endswith("MIRROR")
+    assert current.endswith("catching up (40%), with west")
+    assert left.endswith("old copy")
+    shown = " ".join(stackd("volume", "inspect", "shop_data").out.split())
+    assert "Mirror: catching up (40%), on east and west: east is sending Mirror size: 25% of 4GiB" in shown
+    assert json.loads(stackd("volume", "ls", "-o", "json").out)["items"][0]["mirror"]["synced_percent"] == 40
+
+
+@pytest.mark.parametrize(
+    ("mirror", "warning"),
+    [
+        (a_mirror(can_switch=True), ""),
+        (a_mirror(), "west has the second copy, but takes no tasks: `stackd node update --availability active west`"),
+        (a_mirror("alone", has_fault=True, choices=("bring west back",)), "is alone, and can't switch over: bring west back"),
+    ],
+)
+def test_a_drain_warns_of_a_mirrored_volume_only_if_it_cannot_switch_over(stackd: CliRunner, mirror, warning) -> None:
+    stackd.control.node_list = (a_node(id="east" * 5, hostname="east"),)
+    stackd.control.volume_list = (a_copy(mirror=mirror),)
+    said = stackd("node", "update", "--availability", "drain", "east", "--detach").err
+    assert warning in said
+    assert ("will stop" in said) is bool(warning)
+    assert "volume move shop_data" not in said
