@@ -21,7 +21,7 @@ def _install_examples(node: RunningNode, changes: dict[str, str]) -> None:
     """Copy the examples into the node's source with text replacements, because their usual ports may be in use."""
     changes = changes | {WORKER_LIFETIME: "3600"}
     built = {file.parent for file in EXAMPLES.glob("*/Dockerfile")}  # long tests build their images
-    for example in sorted(set(EXAMPLES.iterdir()) - built):
+    for example in sorted(set(EXAMPLES.iterdir()) - built - {EXAMPLES / "mirror"}):  # a mirror needs three nodes
         text = (example / "stack.yaml").read_text()
         for before, after in changes.items():
             text = text.replace(before, after)
