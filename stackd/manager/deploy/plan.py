@@ -47,6 +47,7 @@ from stackd.manager.deploy.plan_diff import (
     services_by_name,
 )
 from stackd.manager.deploy.plan_failures import crash_outcomes, describe_revert, new_loss_warnings
+from stackd.manager.deploy.plan_mirrors import mirror_warnings
 from stackd.manager.deploy.plan_ports import proxy_port_warnings
 from stackd.manager.deploy.plan_requests import describe_readiness, describe_requests, describe_stops
 from stackd.manager.deploy.staging import PreparedStacks
@@ -155,6 +156,7 @@ def make_plan(
         warnings=(
             *orphan_warnings(orphans),
             *asked.kept_passwords,
+            *mirror_warnings(before, after, stacks),
             *hazard_warnings(after, (stack.name for stack in (touched if command.source else command.stacks))),
             *rejected_value_warnings(after, (stack.name for stack in touched), command.label),
             *(WarningView(message=one.why, hint=one.next) for one in kept_image_problems(states.submitted, stacks)),
