@@ -121,10 +121,16 @@ def _ways_out(view: View, mirror: Mirror, missing: list[NodeId]) -> str:
     if not mirror.volumes:
         return ", or ".join(ways)
     volume = shlex.quote(min(mirror.volumes))
-    for node_id in usable_copies(view, mirror):
+    order = latest_order(mirror)
+    usable = usable_copies(view, mirror)
+    recent = [node_id for node_id in usable if node_id in (order.primary, order.secondary)]
+    for node_id in recent or usable:
         node = node_argument(view, node_id)
-        ways.append(f"use the copy on {node}, which may lack confirmed writes: `stackd volume abandon {volume} --to {node}`")
-    if not usable_copies(view, mirror):
+        copy = f"the copy on {node}, which may lack confirmed writes"
+        if not recent:
+            copy = f"the old copy on {node}, which lacks every write since it was replaced"
+        ways.append(f"use {copy}: `stackd volume abandon {volume} --to {node}`")
+    if not recent:
         ways.append(f"restore a backup: `stackd volume restore {volume} --to NODE`")
     return ", or ".join(ways)
 

@@ -199,3 +199,20 @@ def test_a_next_kernel_without_drbd_is_a_warning_for_the_nodes_with_a_copy():
         cluster.set_support(number, replace(ROOMY, kernel_without_drbd="6.8.0-9"))
     (problem,) = problems(cluster)
     assert problem.what == "after its next reboot, host2 can't use its copy of the mirror of shop_data"
+
+
+def test_a_replaced_copy_is_offered_only_as_the_last_one_and_is_called_old():
+    cluster = a_mirrored_shop()
+    cluster.lose(2)
+    cluster.rounds(12, MINUTE)
+    cluster.until_whole("shop_data")
+    cluster.join(2)
+    cluster.lose(1)
+    cluster.lose(3)
+    cluster.rounds(5)
+    assert "the old copy on host2, which lacks every write since it was replaced" in shown(cluster).choices[0]
+    assert "restore a backup" in shown(cluster).choices[0]
+    cluster.join(3)
+    cluster.rounds(10)
+    assert "--to host3" in shown(cluster).choices[0]
+    assert "host2" not in shown(cluster).choices[0]
