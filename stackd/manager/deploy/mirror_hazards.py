@@ -185,11 +185,7 @@ def _of_nodes(view: View, group: _Group, promised: Counter[NodeId]) -> Iterator[
     copies = [copy for name in sorted(group.volumes) for copy in copies_in_use(view, name) if copy.node_id in view.nodes]
     homes = list(dict.fromkeys(copy.node_id for copy in copies))
     if len(homes) > 1:
-        stray = next(copy for copy in copies if copy.node_id != homes[0])
-        message = f"the volumes of {group.name} are on several nodes, and a mirror begins on one"
-        move = f"run `stackd volume move {shlex.quote(stray.name)} --to {node_argument(view, homes[0])}`"
-        yield group.hazard("mirror.needs_nodes", message, move, _WITHOUT_MIRROR)
-        return
+        return  # admission refuses that, and names the move
     obstacles = {node.id: _obstacles(view, group, node.id, promised[node.id]) for node in view.nodes.values()}
     # The node with the data must hold a copy. The others are taken by how little they lack.
     ranked = sorted(

@@ -13,7 +13,6 @@ from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import node_argument
 from stackd.engine.state.volumes.unmirrored import may_unmirror
-from stackd.manager.views.mirrors.sizes import mirror_key
 
 MIRROR_CHANGE = "mirror-change"
 """The `kind` of these warnings."""
@@ -21,7 +20,7 @@ MIRROR_CHANGE = "mirror-change"
 
 def mirror_warnings(before: View, after: View, stacks: Collection[str]) -> Iterator[WarningView]:
     """Yield what happens to the mirrors of some stacks. `after` is the state at the end of the plan."""
-    for group in volume_groups(after):
+    for group in volume_groups(after, as_submitted=True):
         if any(service.stack in stacks for service in group.services):
             mirror = next(filter(None, map(before.mirror_of, group.volumes)), None)
             yield from _of_change(before, group, mirror) if mirror else _of_creation(before, after, group)
@@ -59,15 +58,12 @@ def _of_creation(before: View, after: View, group: VolumeGroup) -> Iterator[Warn
 def _of_change(before: View, group: VolumeGroup, mirror: Mirror) -> Iterator[WarningView]:
     subject = describe_mirror(mirror)
     size = format_binary_size(mirror.size_bytes)
-    asked_before = max((service.settings.mirror_bytes for service in members_of(before, mirror)), default=0)
     if group.wanted_bytes > mirror.size_bytes:
         yield _note(
             f"{subject} will grow from {size} to {format_binary_size(group.wanted_bytes)} while its services run, "
             "and its second copy is then compared in full",
             "until `stackd volume ls` shows the mirror as whole again, it can't fail over",
         )
-    elif 0 < group.wanted_bytes < asked_before:
-        yield _note(f"{subject} keeps its {size}, because a mirror never shrinks", f"set {mirror_key(mirror.size_bytes)}")
     joining = [name for name in group.volumes if name not in mirror.names]
     if stop := _stop_for(before, group, joining):
         yield _note(f"{', '.join(joining)} will join {subject}{stop}", "`stackd volume ls` shows the progress")

@@ -159,7 +159,6 @@ def test_the_plan_says_what_each_change_of_the_key_does():
     cluster = a_mirrored_shop()
     stops, message = effect(cluster, shop("2GiB"))
     assert (stops, "will grow from 1GiB to 2GiB" in message) == (0, True)
-    assert "never shrinks" in effect(cluster, shop("512MiB"))[1]
     stops, message = effect(cluster, shop(top=CONSENT))
     assert (stops, "ends: shop_db will stop once" in message) == (1, True)
 
