@@ -28,7 +28,7 @@ class MirrorView(View, frozen=True, kw_only=True):
     - `size_bytes`: its present size. `wanted_bytes` is larger while it grows.
     - `since`: the time since which it hasn't had two current copies. `is_planned` means that no failure has caused this.
     - `has_fault`: the state lasts until a node is back, or a user acts.
-    - `can_switch`: the second copy could take over now.
+    - `can_switch`: a drain of the primary would switch it over, at once or when it has caught up.
     - `left_on`: the nodes that keep a copy which the mirror no longer uses.
     """
 

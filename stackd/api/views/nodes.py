@@ -76,6 +76,8 @@ class NodeView(View, frozen=True, kw_only=True):
     """The missing members for which others stay on it."""
     traffic_address: str = ""
     """The IP address at which other nodes reach its tasks."""
+    awaited_mirrors: tuple[str, ...] = ()
+    """The mirrors that must catch up before its drain can switch them over."""
     awaited_moves: tuple[str, ...] = ()
     """The services that are leaving the drained node, and for which those that they depend on stay."""
     public_addresses: tuple[str, ...] = ()

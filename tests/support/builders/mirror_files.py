@@ -35,7 +35,7 @@ class FileCluster(MirrorCluster):
             self.put(replace(node, role=Role.MANAGER))
 
     def _prepare(self, text):
-        spec = load(text, files={"shop/password.txt": b"secret"}).spec
+        spec = load(text, files={"password.txt": b"secret"}).spec
         prepared = prepare([(spec, Owner(file="stack.yaml"))], RootKey(bytes(KEY_BYTES)))
         prepared, notes, refusal = apply_compose_keys(self.view, [spec], prepared)
         assert refusal is None

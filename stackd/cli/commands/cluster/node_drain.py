@@ -137,6 +137,8 @@ def drain_progress(daemon: Daemon, node: NodeView) -> tuple[str, bool]:
         parts.append(f"waiting for the migration {', '.join(node.drain_waits_for)} (--force interrupts it)")
     if node.awaited_members:
         parts.append(f"waiting for the member {', '.join(node.awaited_members)} (--force risks the quorum)")
+    if node.awaited_mirrors:
+        parts.append(f"waiting for {' and '.join(node.awaited_mirrors)} to catch up (--force stops its services meanwhile)")
     if node.awaited_moves:
         parts.append(f"moving {', '.join(node.awaited_moves)} first")
     return ", ".join(parts), False

@@ -74,7 +74,11 @@ def stops_for_copy(view: View, task: Task) -> bool:
 def awaits_second_copy(view: View, task: Task) -> bool:
     """Return True if a task's mirror is catching up on a node that accepts tasks, so that it can switch over afterwards."""
     mirror = mirror_of_task(view, task)
-    if mirror is None or mirror.order.phase is not MirrorPhase.CATCHING_UP or stops_for_copy(view, task):
+    return mirror is not None and is_catching_up_to_switch(view, mirror) and not stops_for_copy(view, task)
+
+
+def is_catching_up_to_switch(view: View, mirror: Mirror) -> bool:
+    if mirror.order.phase is not MirrorPhase.CATCHING_UP:
         return False
     secondary = mirror.order.secondary
     report = mirror.answer_of(mirror.order.primary)

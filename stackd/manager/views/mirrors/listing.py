@@ -14,6 +14,7 @@ from stackd.engine.mirrors.wishes import rebuild_at
 from stackd.engine.schedule.mirror_nodes import copy_obstacles, why_unsupported
 from stackd.engine.slots.volumes.locations import why_unavailable
 from stackd.engine.state.mirrors.members import members_of
+from stackd.engine.state.mirrors.tasks import is_catching_up_to_switch
 from stackd.engine.state.mirrors.waits import describe_wait, is_absent
 from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.status import Volume
@@ -45,6 +46,9 @@ def mirror_view(view: View, mirror: Mirror) -> MirrorView:
     synced_percent = max((answer.synced_percent for answer in answers if answer.copy.link is Link.SYNCING), default=0)
     report = mirror.report_of(order.primary)
     is_whole = condition.state is MirrorState.WHOLE
+    can_switch = is_whole and not why_unavailable(view, order.secondary)
+    if condition.state is MirrorState.CATCHING_UP:
+        can_switch = is_catching_up_to_switch(view, mirror)
     return MirrorView(
         id=mirror.id,
         state=condition.state.value,
@@ -62,7 +66,7 @@ def mirror_view(view: View, mirror: Mirror) -> MirrorView:
         since=rfc3339(mirror.incomplete_since),
         is_planned=mirror.is_planned,
         has_fault=condition.has_fault,
-        can_switch=is_whole and not why_unavailable(view, order.secondary),
+        can_switch=can_switch,
         message=condition.message,
         choices=condition.choices,
         left_on=tuple(node_name(view, node_id) for node_id in nodes_with_left_copies(mirror)),

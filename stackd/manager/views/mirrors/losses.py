@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 
+from msgspec.structs import replace
+
 from stackd.base.ids import NodeId
 from stackd.engine.slots.slots import spec_of
-from stackd.engine.slots.volumes.locations import why_unavailable
-from stackd.engine.state.mirrors.groups import may_be_mirrored
 from stackd.engine.state.mirrors.members import describe_mirror, mirror_of_task
 from stackd.engine.state.mirrors.tasks import mirror_holding
 from stackd.engine.state.mirrors.waits import is_absent
@@ -16,12 +16,13 @@ from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.status import Volume
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import node_argument
-from stackd.engine.state.volumes.persistent_volumes import writable_folders
+from stackd.engine.state.volumes.external_volumes import is_external
+from stackd.engine.state.volumes.persistent_volumes import persistent_volumes
 from stackd.engine.state.volumes.task_data import copies_of_service, kept_volumes, pinning_data
 from stackd.manager.views.mirrors.listing import mirror_view
 from stackd.manager.views.mirrors.sizes import mirror_key, proposed_size
-from stackd.spec.stack import ServiceMode, WhenLost
-from stackd.spec.volumes.mount_kinds import LASTING_VOLUMES, mount_kind
+from stackd.spec.stack import WhenLost
+from stackd.spec.volumes.mirror_conflicts import mirror_conflicts
 
 
 def has_second_copy(view: View, copy: Volume) -> bool:
@@ -32,17 +33,22 @@ def has_second_copy(view: View, copy: Volume) -> bool:
 
 def follows_mirror(view: View, task: Task) -> bool:
     """Return True if all data that keeps a task on its node is also on the node of a whole mirror's second copy."""
-    mirror = mirror_of_task(view, task)
-    service = view.services.get(task.service_id)
-    if mirror is None or service is None or not _is_whole(view, mirror):
-        return False
-    names = pinning_data(view, service, spec_of(view, task.spec), task.slot)
-    return all(name in mirror.volumes for name in names if view.copies_of(name))
+    mirror = _mirror_with_all_data(view, task)
+    return mirror is not None and _is_whole(view, mirror)
 
 
 def can_switch_over(view: View, task: Task) -> bool:
+    mirror = _mirror_with_all_data(view, task)
+    return mirror is not None and mirror_view(view, mirror).can_switch
+
+
+def _mirror_with_all_data(view: View, task: Task) -> Mirror | None:
     mirror = mirror_of_task(view, task)
-    return mirror is not None and follows_mirror(view, task) and not why_unavailable(view, mirror.order.secondary)
+    service = view.services.get(task.service_id)
+    if mirror is None or service is None:
+        return None
+    names = pinning_data(view, service, spec_of(view, task.spec), task.slot)
+    return mirror if all(name in mirror.volumes for name in names if view.copies_of(name)) else None
 
 
 def _is_whole(view: View, mirror: Mirror) -> bool:
@@ -73,7 +79,9 @@ def drain_effects(view: View, node_id: NodeId, databases: Collection[str]) -> It
     for mirror in sorted(view.mirrors.values(), key=describe_mirror):
         shown = mirror_view(view, mirror)
         if node_id == mirror.order.primary and shown.can_switch and shown.services:
-            yield f"{describe_mirror(mirror)} switches over to {shown.secondary}, which restarts {', '.join(shown.services)}"
+            when = "" if mirror.is_whole else " once it has caught up"
+            services = ", ".join(shown.services)
+            yield f"{describe_mirror(mirror)} switches over to {shown.secondary}{when}, which restarts {services}"
     if len(view.nodes) < 2:
         return
     for service in filter(None, map(view.service_named, sorted({task.rpartition(".")[0] for task in databases}))):
@@ -84,18 +92,17 @@ def drain_effects(view: View, node_id: NodeId, databases: Collection[str]) -> It
 
 def way_to_mirror(view: View, copy: Volume, users: Sequence[Service]) -> str:
     """Return the instruction that mirrors a volume, or "" if it has a mirror, or its services can't have one."""
-    if view.mirror_of(copy.name) is not None or not users or not all(_may_have_mirror(view, service) for service in users):
+    if view.mirror_of(copy.name) is not None or not all(_may_have_mirror(view, service, copy) for service in users):
         return ""
     way = f"set {mirror_key(proposed_size(view, [copy]))}"
     has_when_lost = any(service.settings.when_lost is not WhenLost.WAIT for service in users)
     return f"{way} in place of `when_lost`" if has_when_lost else way
 
 
-def _may_have_mirror(view: View, service: Service) -> bool:
+def _may_have_mirror(view: View, service: Service, copy: Volume) -> bool:
     spec = spec_of(view, service.spec)
-    if service.settings.mirror_bytes or service.settings.mode is not ServiceMode.REPLICATED:
+    volumes = persistent_volumes(spec)
+    if service.settings.mirror_bytes or copy.name not in volumes or kept_volumes(view, service, spec):
         return False
-    if writable_folders(spec) or kept_volumes(view, service, spec):
-        return False
-    volumes = [mount for mount in spec.container.mounts if mount_kind(mount) in LASTING_VOLUMES]
-    return bool(volumes) and all(may_be_mirrored(view, service, mount) for mount in volumes)
+    external = [name for name in volumes if is_external(view, service, name)]
+    return not any(mirror_conflicts(spec, replace(service.settings, when_lost=WhenLost.WAIT), external))

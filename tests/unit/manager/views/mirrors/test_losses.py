@@ -4,6 +4,8 @@ from msgspec.structs import replace
 
 from stackd.engine.state.values import Role
 from stackd.manager.deploy.plan_failures import loss_report, node_loss
+from stackd.manager.views.mirrors.listing import mirror_views
+from stackd.manager.views.nodes.listing import node_view
 from stackd.manager.views.volumes.leaving import plan_leave
 from tests.support.builders.mirror_files import FileCluster, a_mirrored_shop, shop
 
@@ -71,3 +73,16 @@ def test_the_key_is_offered_only_where_it_is_allowed_and_then_ends_the_cost():
     cluster.settle()
     assert costs(cluster)
     assert not any("mirror" in cost.remedy for _, cost in costs(cluster))
+
+
+def test_a_drain_says_that_it_waits_for_a_copy_that_is_catching_up():
+    cluster = a_mirrored_shop()
+    cluster.lose(2)
+    cluster.rounds(10)
+    cluster.join(2)
+    cluster.until(lambda: mirror_views(cluster.view)[0].can_switch)
+    drain = node_loss(cluster.store.fork(), "node1", drain=True)
+    assert (drain.services, drain.databases) == ((), ())
+    assert "switches over to host2 once it has caught up" in drain.mirrors[0]
+    cluster.drain(1)
+    assert node_view(cluster.view, cluster.view.nodes["node1"], leader="").awaited_mirrors == ("the mirror of shop_data",)
