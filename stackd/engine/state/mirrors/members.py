@@ -62,9 +62,15 @@ def tasks_on_primary(view: View, mirror: Mirror) -> list[Task]:
 
 def unused_copies(view: View, volume: str) -> list[tuple[Mirror, NodeId]]:
     """Return the copies that nodes keep of a volume's present or former mirrors, although no order names these nodes."""
-    mirrors = (mirror for mirror in view.mirrors.values() if volume in mirror.names and not mirror.is_disputed)
-    found = ((mirror, report.node_id) for mirror in mirrors for report in mirror.reports)
-    return [(mirror, node_id) for mirror, node_id in found if node_id not in (*mirror.nodes, *mirror.discarded)]
+    mirrors = (mirror for mirror in view.mirrors.values() if volume in mirror.names)
+    return [(mirror, node_id) for mirror in mirrors for node_id in nodes_with_left_copies(mirror)]
+
+
+def nodes_with_left_copies(mirror: Mirror) -> list[NodeId]:
+    """Return the nodes that keep a copy which no order names. A disputed order may yet be replaced by one that does."""
+    if mirror.is_disputed:
+        return []
+    return [report.node_id for report in mirror.reports if report.node_id not in (*mirror.nodes, *mirror.discarded)]
 
 
 def describe_mirror(mirror: Mirror) -> str:

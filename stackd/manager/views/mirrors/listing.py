@@ -13,7 +13,7 @@ from stackd.base.time import Instant
 from stackd.engine.mirrors.wishes import rebuild_at
 from stackd.engine.schedule.mirror_nodes import copy_obstacles, why_unsupported
 from stackd.engine.slots.volumes.locations import why_unavailable
-from stackd.engine.state.mirrors.members import members_of
+from stackd.engine.state.mirrors.members import members_of, nodes_with_left_copies
 from stackd.engine.state.mirrors.tasks import is_catching_up_to_switch
 from stackd.engine.state.mirrors.waits import describe_wait, is_absent
 from stackd.engine.state.model.mirrors import Mirror
@@ -79,13 +79,6 @@ def mirror_view_of(view: View, copy: Volume) -> MirrorView | None:
     if mirror is None or not (copy.holders or copy.node_id == mirror.order.primary):
         return None
     return mirror_view(view, mirror)
-
-
-def nodes_with_left_copies(mirror: Mirror) -> list[NodeId]:
-    """Return the nodes that keep a copy which no order names. A disputed order may yet be replaced by one that does."""
-    if mirror.is_disputed:
-        return []
-    return [report.node_id for report in mirror.reports if report.node_id not in (*mirror.nodes, *mirror.discarded)]
 
 
 def left_copy_views(view: View) -> Iterator[VolumeView]:

@@ -11,14 +11,14 @@ from stackd.base.formatting import format_binary_size
 from stackd.base.time import HOUR, MINUTE, Instant
 from stackd.engine.schedule.mirror_nodes import choose_nodes
 from stackd.engine.state.mirrors.groups import VolumeGroup, volume_groups
-from stackd.engine.state.mirrors.members import members_of
+from stackd.engine.state.mirrors.members import members_of, nodes_with_left_copies
 from stackd.engine.state.mirrors.waits import is_absent
 from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.nodes.absence import reboot_under_way
 from stackd.engine.state.values.mirrors import MirrorPhase
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.copies import node_argument
-from stackd.manager.views.mirrors.listing import mirror_view, nodes_with_left_copies
+from stackd.manager.views.mirrors.listing import mirror_view
 from stackd.manager.views.mirrors.sizes import mirror_key, size_with_room
 from stackd.spec.hazards import accepting_line
 
