@@ -19,7 +19,7 @@ from stackd.engine.state.values.mirrors import CopyState, Disk, Link, MirrorOrde
 
 class Action(enum.Enum):
     CREATE = enum.auto()
-    """Make the files, new metadata and an empty filesystem, and leave the copy attached as the primary."""
+    """Make the files, new metadata and an empty filesystem, and leave that mounted, as the primary."""
     RESET = enum.auto()
     """Make or extend the files, give them new metadata, and attach them."""
     ATTACH = enum.auto()

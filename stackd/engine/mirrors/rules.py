@@ -19,14 +19,14 @@ from stackd.base.ids import NodeId
 from stackd.engine.state.values.mirrors import CopyState, Disk, Link, MirrorOrder, MirrorPhase, MirrorReport
 
 EPOCH_GAP = 1_000_000
-"""How far the epoch jumps after a restore of the cluster, so that it passes the orders that only other nodes have seen."""
+"""The jump of the epoch after a restore of the cluster, so that it passes the orders that only other nodes have seen."""
 
 _USABLE = (Disk.CONSISTENT, Disk.UP_TO_DATE)
 
 
 @dataclass(frozen=True, slots=True)
 class Wishes:
-    """What the cluster would like, given its nodes and services. No wish can make a mirror lose a write."""
+    """The preferences that follow from the nodes and services. No wish can make a mirror lose a write."""
 
     nodes: frozenset[NodeId]
     """The nodes that should hold the copies. The primary keeps its copy even if it isn't among them."""
@@ -58,7 +58,7 @@ def next_order(order: MirrorOrder, reports: Iterable[MirrorReport], wishes: Wish
             if _has_catching_up_failed(primary, secondary, wishes) or _needs_other_pair(order, wishes):
                 return _advance(order, MirrorPhase.CHOOSING)
         case MirrorPhase.WHOLE:
-            if _is_broken(copies):
+            if _is_broken(copies) or (primary is not None and not primary.is_serving):
                 return _advance(order, MirrorPhase.CHOOSING, was_whole=True)
             if wishes.primary == order.secondary:
                 return _advance(order, MirrorPhase.HANDING_OVER)

@@ -12,7 +12,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from stackd.agent.mirrors import leaving
 from stackd.agent.mirrors import next_action as node_rules
+from stackd.agent.mirrors.next_action import Action
 from stackd.engine.mirrors import rules
 from stackd.engine.state.values.mirrors import Link, MirrorOrder, MirrorPhase, MirrorReport
 from tests.support.mirrors import kernel
@@ -161,10 +163,21 @@ def _host_faults(hosts, spared):
     for number, name in enumerate(NAMES[: len(hosts)]):
         found.append((f"{name} loses the link", kernel.cut_link(hosts, number)))
         if number != spared:
+            found.append((f"{name} begins to shut down", _leave(hosts, number)))
             found.append((f"{name} loses power", kernel.reboot(hosts, number)))
         if number != spared and not kernel.has_missed_end_of_resync(hosts, number):
             found.append((f"{name} loses its disk", kernel.fail_disk(hosts, number)))
     return [(name, _normal_hosts(result)) for name, result in found if result != hosts]
+
+
+def _leave(hosts, number):
+    """Take the steps of a host shutdown up to the demotion. Later ones equal the loss of the link, the disk or the power."""
+    while (action := leaving.next_action(kernel.look(hosts[number]))) in (Action.KILL_USERS, Action.DEMOTE):
+        result = kernel.perform(hosts, number, action, size_bytes=SIZE, peer=None)
+        if result == hosts:
+            break
+        hosts = result
+    return hosts
 
 
 def _rare_faults(world, primary, secondary):

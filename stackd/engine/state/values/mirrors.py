@@ -1,4 +1,4 @@
-"""What the leader and the nodes tell each other about a mirror: a service's volumes on two nodes (design/mirrors).
+"""The messages between the leader and the nodes about a mirror: a service's volumes on two nodes (design/mirrors).
 
 The leader decides, and each decision is a `MirrorOrder` with a higher epoch. A node stores the order durably before it acts on
 it, ignores older ones, and reports what it then sees. So a report proves that its node follows no earlier order any more.
@@ -75,7 +75,7 @@ class Link(enum.StrEnum):
 
 
 class CopyState(Record):
-    """What a node sees of its copy: in the kernel if it is attached, and otherwise in DRBD's metadata."""
+    """A node's view of its copy: in the kernel if it is attached, and otherwise in DRBD's metadata."""
 
     disk: Disk = Disk.ABSENT
     link: Link = Link.DOWN
@@ -113,7 +113,7 @@ class MirrorReport(Record):
     order: MirrorOrder
     copy: CopyState
     error: str = ""
-    """Why the node can't follow the order, or ""."""
+    """The reason why the node can't follow the order, or ""."""
     volumes: tuple[str, ...] = ()
     """The volumes that are durably in the mirror's filesystem. Only a node that has it mounted knows them."""
     reserved_bytes: int = 0
