@@ -41,7 +41,7 @@ define environment
 	@$(1)/bin/python $(PIP) check || { echo "packaging/$(2) doesn't match pyproject.toml: run make lock"; exit 1; }
 endef
 
-.PHONY: help env demo lint test test-system test-long test-current test-lowest test-targets test-untidy test-vm deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
+.PHONY: help env demo lint test test-system test-long test-current test-lowest test-targets test-untidy test-vm test-mirrors test-memory-pressure deb dist check lock enter check-enter bench corpus fuzz soak-raft chaos-raft chaos \
   churn attack replay-history soak explore age commits mutants release-record cli-reference key-reference transcripts docs clean $(GATE_BUILDS) $(INIT_BUILDS)
 
 ##@ Get started
@@ -128,6 +128,12 @@ test-current: $(CURRENT)/.installed $(if $(SAMPLE),,$(CURRENT)/engine/bin/docker
 
 test-vm: $(STAMP) deb  ## test the package on Debian 13 virtual machines (ARGS='-k apparmor', TESTS=PATHS); needs root and QEMU
 	PATH="$$PATH:/usr/sbin:/sbin" STACKD_VM=1 STACKD_LONG=1 $(BIN)/pytest -v --timeout=0 --durations=10 $(or $(TESTS),tests/vm) $(ARGS)
+
+test-mirrors: $(STAMP) deb  ## SEED=1 COUNT=50: inject faults into a mirrored database on virtual machines, or resume (ARGS=--help); needs root
+	PATH="$$PATH:/usr/sbin:/sbin" $(BIN)/python -m tests.vm.mirrors --seed $(or $(SEED),1) --count $(or $(COUNT),50) $(ARGS)
+
+test-memory-pressure: $(STAMP)  ## MINUTES=120: look for a deadlock of DRBD on virtual machines that are short of memory; needs root
+	PATH="$$PATH:/usr/sbin:/sbin" $(BIN)/python -m tests.vm.mirrors.memory_pressure --minutes $(or $(MINUTES),120) $(ARGS)
 
 test-untidy: $(STAMP)  ## compare stacks and applications with the previous release (ARGS=--help); applications need root
 	PATH="$$PATH:/usr/sbin:/sbin" $(BIN)/python -m tests.released.untidy $(ARGS)

@@ -23,6 +23,8 @@ make dist DIST="$scratch/dist"
 dpkg-deb --extract "$scratch"/stackd_*.deb "$scratch/deb"
 "$scratch/deb/usr/lib/stackd/bin/python3" -I "$scratch/deb/usr/bin/stackd" validate -f examples/stacks/hello
 make test-vm --assume-old=deb ARGS='--setup-plan -qqq' >/dev/null  # boots nothing: that takes many minutes
+make test-mirrors --assume-old=deb ARGS="--summary --directory $scratch/mirrors"  # likewise
+make test-memory-pressure ARGS=--help >/dev/null  # likewise
 make fuzz N=50
 make soak COUNT=2
 make soak-raft COUNT=2

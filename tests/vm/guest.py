@@ -13,7 +13,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from typing import Any
@@ -22,7 +22,8 @@ from stackd.cli.core.invocation import Invocation
 from stackd.cli.main import run as run_cli
 from tests.vm.image import GATEWAY, SUBNET, Image, mac_address
 
-NAMESPACE = "stackd-test-vm"
+NAMESPACE = os.environ.get("STACKD_VM_NAMESPACE", "stackd-test-vm")
+"""Runs that overlap in time need a name each."""
 AS_NEIGHBOR = ("nsenter", f"--net=/run/netns/{NAMESPACE}")
 PATIENCE_SECONDS = float(os.environ.get("STACKD_VM_PATIENCE", "300"))
 """Limit for any one step, such as a boot. An emulated CPU is 10 to 20 times slower than a real one."""
@@ -82,7 +83,7 @@ class Guest:
         self._sockets = Path("/run", f"{NAMESPACE}-{number}")  # the path of a socket must be short
         self._cli_environment = {"STACKD_HOST": f"unix://{self._sockets}/api"}
 
-    def power_on(self, memory_mib: int = 2048) -> None:
+    def power_on(self, memory_mib: int = 2048, more_options: Sequence[str] = ()) -> None:
         """Start the emulator, unless it is running. Doesn't wait for the boot."""
         if self._pid():
             return
@@ -109,7 +110,7 @@ class Guest:
         network_card = f"virtio-net-pci,netdev=net,romfile=,mac={mac_address(self._number)}"
         arguments = [word for option in options.items() for word in option]
         devices = ("-nodefaults", "-device", "virtio-rng-pci", "-device", network_card)
-        output_of(*AS_NEIGHBOR, "qemu-system-x86_64", *arguments, *devices, "-daemonize")
+        output_of(*AS_NEIGHBOR, "qemu-system-x86_64", *arguments, *devices, *more_options, "-daemonize")
 
     @property
     def memory_mib(self) -> int:
@@ -119,7 +120,7 @@ class Guest:
 
     def power_off(self) -> None:
         """Cut the power: whatever the guest hasn't written to its disk is lost."""
-        self._disconnect()
+        self.disconnect()
         if pid := self._pid():
             os.kill(pid, signal.SIGTERM)
             while self._pid():
@@ -201,5 +202,5 @@ class Guest:
         done = subprocess.run(command, stdin=quiet, stdout=quiet, stderr=quiet, check=False)
         assert done.returncode == 0, f"cannot log in to {self.name}; see {self.directory}/console.log"
 
-    def _disconnect(self) -> None:
+    def disconnect(self) -> None:
         output_of(*self._ssh("-O", "exit"), check=False)
