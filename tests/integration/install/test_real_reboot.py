@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from tests.integration.install.released_cluster_support import STACK, form_cluster, released_tree
 from tests.integration.install.servers_support import ON_GUESTS, current_package, laptop_and_servers, login_with_sudo
-from tests.integration.install.test_node_upgrade import STACK, form_cluster, released_tree
 
 pytestmark = [
     pytest.mark.long,

@@ -236,7 +236,7 @@ class TurnRunner:
         )
 
     def _read_cluster(self, daemon: Daemon) -> ClusterState:
-        """Read the cluster, and refresh the node. Raises Refused if somebody else has taken the node over."""
+        """Read the cluster, and refresh the node. Raises Refused if another command has taken the node over."""
         cluster = read_cluster(daemon)
         node = cluster.node(self._node.id)
         if node is None or (self._has_begun and node.reboot is not None and node.reboot.stage == RebootStage.ABANDONED):
