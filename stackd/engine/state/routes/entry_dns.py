@@ -20,6 +20,12 @@ def entry_names(view: View) -> list[EntryName]:
     return [stored.get(name) or EntryName(name=name) for name in sorted({*stored, *listed_names(view)})]
 
 
+def awaits_claim(view: View, name: str) -> bool:
+    """Return True if a name's records must be left alone, because the cluster that this one was restored from may keep them."""
+    cluster = view.cluster
+    return cluster is not None and cluster.data_history.may_be_copy and name not in cluster.claimed_entry_names
+
+
 def written_addresses(labels: Pairs) -> list[str]:
     """Return the items of a node's label for its public addresses, as they were written."""
     items = dict(labels).get(PUBLIC_ADDRESS_LABEL, "").split(",")

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from stackd.base.time import MINUTE, SECOND, Duration, Instant, after
 from stackd.engine.admit.inputs import PutEntryName
 from stackd.engine.state.model import Cluster, Node
-from stackd.engine.state.routes.entry_dns import entry_names, listed_names
+from stackd.engine.state.routes.entry_dns import awaits_claim, entry_names, listed_names
 from stackd.engine.state.status import NodeStatus
 from stackd.engine.state.values.entry_dns import EntryName
 from stackd.ingress.address_records import AddressEdit, Listing
@@ -25,7 +25,7 @@ from stackd.manager.core.controller import Controller
 from stackd.manager.core.writer import Writer
 from stackd.manager.ingress.entry_dns.decide import decide_edit
 from stackd.manager.ingress.entry_dns.health import Address, Spells, follow_conditions, judge_addresses
-from stackd.manager.ingress.entry_dns.records import Update, after_failure, after_success, with_listing
+from stackd.manager.ingress.entry_dns.records import Update, after_failure, after_success, with_listing, without_claim
 from stackd.util.retry import Backoff
 
 TICK_SECONDS = 1.0
@@ -71,9 +71,16 @@ class EntryDnsKeeper:
         self.controller = Controller("entry-dns", self._reconcile, (Cluster, Node, NodeStatus), RESTART_SECONDS)
 
     async def _reconcile(self) -> None:
-        if entry_names(self._writer.view):
+        for row in entry_names(self._writer.view):
+            if awaits_claim(self._writer.view, row.name) and row.name not in listed_names(self._writer.view):
+                await self._store(row.name, without_claim(row))
+        if self._own_names():
             self._judge()  # also while the provider is slow, so that no break in a node's health is missed
             self.controller.start_job("records", self._keep_records)
+
+    def _own_names(self) -> list[EntryName]:
+        view = self._writer.view
+        return [row for row in entry_names(view) if not awaits_claim(view, row.name)]
 
     def _judge(self) -> dict[str, Address]:
         view = self._writer.view
@@ -85,7 +92,7 @@ class EntryDnsKeeper:
         """Keep the records until this leader's term ends, or no name is left."""
         self._spells = {}  # those of an earlier term may have had breaks
         schedules: dict[str, _Schedule] = {}
-        while rows := entry_names(self._writer.view):
+        while rows := self._own_names():
             schedules = {row.name: schedules.get(row.name) or _Schedule() for row in rows}
             row = self._most_urgent(rows, schedules)
             if row is None:

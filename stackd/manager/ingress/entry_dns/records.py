@@ -92,5 +92,10 @@ def after_failure(row: EntryName, error: str, began: Instant, *, is_listed: bool
     return Update(replace(row, error=error, failing_since=since, editing_until=Instant(0)), events)
 
 
+def without_claim(row: EntryName) -> Update:
+    """Return the update for a name that a restored cluster has taken off the list before it could edit its records."""
+    return Update(None, _released(row, "it may belong to the cluster that this one was restored from"))
+
+
 def _released(row: EntryName, reason: str) -> Pairs:
     return tuple(("dns.released", f"{_describe(record)} stays until you delete it: {reason}") for record in row.published)

@@ -9,10 +9,11 @@ from typing import NamedTuple
 from stackd.api.views import ACT, EntryNameView, EntryRecordView, ProblemView, rfc3339
 from stackd.base.time import MINUTE, SECOND, Duration, Instant
 from stackd.engine.state.model import Node
-from stackd.engine.state.routes.entry_dns import entry_names, listed_names, public_addresses
+from stackd.engine.state.routes.entry_dns import awaits_claim, entry_names, listed_names, public_addresses
 from stackd.engine.state.values import Availability
 from stackd.engine.state.values.entry_dns import EntryName, EntryRecord
 from stackd.engine.state.view import View
+from stackd.engine.state.volumes.restore_history import data_history
 from stackd.ingress.address_records import kind_of
 from stackd.manager.core.lookup import node_name
 from stackd.manager.ingress.entry_dns.decide import can_replace
@@ -37,7 +38,7 @@ def entry_name_views(view: View) -> tuple[EntryNameView, ...]:
         EntryNameView(
             name=row.name,
             listed=row.name in listed_names(view),
-            records=tuple(_record_view(view, record) for record in row.records),
+            records=tuple(_record_view(view, row, record) for record in row.records),
             other_addresses=row.others,
             ttl_seconds=row.ttl_seconds,
             error=row.error,
@@ -46,14 +47,14 @@ def entry_name_views(view: View) -> tuple[EntryNameView, ...]:
     )
 
 
-def _record_view(view: View, record: EntryRecord) -> EntryRecordView:
+def _record_view(view: View, row: EntryName, record: EntryRecord) -> EntryRecordView:
     return EntryRecordView(
         type=kind_of(record.address),
         address=record.address,
         node=record.node,
         published=record.is_published,
         since=rfc3339(record.changed_at),
-        message=_explain(view, record),
+        message="as in the backup" if awaits_claim(view, row.name) else _explain(view, record),
     )
 
 
@@ -80,11 +81,13 @@ def _keeps_failing(row: EntryName, now: Instant) -> bool:
 
 
 def entry_dns_problems(view: View, now: Instant) -> Iterator[ProblemView]:
-    """Yield a problem for each name whose provider keeps failing, or that has no entry node to point at."""
+    """Yield a problem for each name that waits after a restore, whose provider keeps failing, or that has no entry node."""
     rows = entry_names(view)
     addresses = {address for node in entry_nodes(view) for address in public_addresses(node.labels)} if rows else set()
     for row in rows:
-        if _keeps_failing(row, now):
+        if awaits_claim(view, row.name):
+            yield _claim_problem(view, row)
+        elif _keeps_failing(row, now):
             yield _provider_problem(view, row)
         elif row.name in listed_names(view) and (why := _lack_of_addresses(row, addresses)):
             yield ProblemView(
@@ -97,6 +100,22 @@ def entry_dns_problems(view: View, now: Instant) -> Iterator[ProblemView]:
                 "run `stackd node update --entry on --public-address ADDRESS NODE`",
                 f"or run `stackd cluster update --entry-dns-rm {shlex.quote(row.name)}`, and edit the records yourself",
             )
+
+
+def _claim_problem(view: View, row: EntryName) -> ProblemView:
+    name = shlex.quote(row.name)
+    return ProblemView(
+        level=ACT,
+        kind="dns",
+        subject=row.name,
+        since=rfc3339(data_history(view).restored_at),
+        what=f"the DNS records of {row.name} are waiting for a decision",
+        why="the cluster was restored, and none of its former nodes has connected, so the original may still keep them",
+        effect="they stay as they are, even if an entry node fails",
+    ).with_remedies(
+        f"if the original cluster is gone, run `stackd cluster update --entry-dns-add {name}`",
+        f"if this is a trial, run `stackd cluster update --entry-dns-rm {name}`, which changes no record",
+    )
 
 
 def _provider_problem(view: View, row: EntryName) -> ProblemView:
@@ -139,6 +158,8 @@ def dns_progress(view: View, node: Node, now: Instant) -> DnsProgress:
 
 def _withdrawal(view: View, node: Node, row: EntryName, now: Instant) -> DnsProgress:
     name = node_name(view, node.id)
+    if awaits_claim(view, row.name):
+        return DnsProgress(warning=f"{row.name} may still point at {name}: its records are left alone since the restore")
     addresses = public_addresses(node.labels)
     records = [record for record in row.records if record.address in addresses]
     published = [record.address for record in records if record.is_published]
@@ -162,6 +183,6 @@ def _withdrawal(view: View, node: Node, row: EntryName, now: Instant) -> DnsProg
 def _return(view: View, node: Node, row: EntryName, now: Instant) -> DnsProgress:
     is_wanted = row.name in listed_names(view) and node in entry_nodes(view) and _may_serve(view, node)
     is_missing = set(public_addresses(node.labels)).difference(record.address for record in row.published)
-    if is_wanted and is_missing and not _keeps_failing(row, now):
+    if is_wanted and is_missing and not _keeps_failing(row, now) and not awaits_claim(view, row.name):
         return DnsProgress(wait=f"adding it to {row.name}")
     return DnsProgress()

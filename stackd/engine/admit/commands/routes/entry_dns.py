@@ -5,9 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from stackd.base.errors import StackdError
-from stackd.engine.admit.inputs import Applied, IngressChanges, PutEntryName
+from stackd.engine.admit.inputs import Applied, IngressChanges, PutEntryName, UpdateCluster
 from stackd.engine.admit.refusal import Refusal
 from stackd.engine.state.draft import Draft
+from stackd.engine.state.model import Cluster
+from stackd.engine.state.values import PrincipalKind
 from stackd.spec.routing.values import host_name
 
 MAX_NAMES = 16
@@ -26,6 +28,18 @@ def changed_names(present: tuple[str, ...], changes: IngressChanges) -> tuple[st
         message = f"stackd can keep the DNS records of at most {MAX_NAMES} names"
         raise Refusal("cluster.setting", message, "give the other names a CNAME record that points at one of these")
     return tuple(sorted(names))
+
+
+def with_claimed_names(cluster: Cluster, given: UpdateCluster) -> Cluster:
+    """Return the record of a restored cluster with the names that an admin has now said are its own.
+
+    A cluster file claims nothing, because a copy reads the same file as its original.
+    """
+    if given.ingress is None or not cluster.data_history.may_be_copy or given.principal.kind is PrincipalKind.SOURCE:
+        return cluster
+    claimed = {*cluster.claimed_entry_names, *map(_parse_name, given.ingress.entry_dns_add)}
+    known = {*cluster.ingress.entry_dns, *(row.name for row in cluster.entry_names)}
+    return replace(cluster, claimed_entry_names=tuple(sorted(claimed & known)))
 
 
 def _parse_name(text: str) -> str:

@@ -5,8 +5,8 @@ from asyncio import sleep
 import pytest
 
 from stackd.base.time import MINUTE
-from stackd.engine.admit.inputs import Rejected, RemoveNode
-from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeState
+from stackd.engine.admit.inputs import IngressChanges, Rejected, RemoveNode, ReportClusterRestore, ReportCopies, UpdateCluster
+from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeState, Principal, PrincipalKind
 from stackd.manager.ingress.entry_dns import records
 from stackd.manager.views.routes.entry_dns import entry_name_views
 from tests.support.builders.engine import TEST_USER
@@ -229,6 +229,81 @@ def test_address_of_a_reinstalled_server_follows_its_new_node():
         site.report(1)
         await sleep(60)
         assert site.published() == {ONE, TWO}
+
+    play(story)
+
+
+async def restore(site):
+    """Continue as a restored cluster, in which the nodes of the backup are down, and node4 is the new entry node."""
+    site.submit(ReportClusterRestore())
+    for number in (1, 2, 3):
+        site.report(number)
+    site.register(4)
+    site.submit(ReportCopies(node_id="node4", found=()))
+    site.label(4, address(4))
+    await site.elect()
+    site.calls = 0
+
+
+def test_restored_cluster_leaves_the_zone_alone_until_the_hint_is_followed():
+    async def story(site):
+        await restore(site)
+        for number in (1, 2, 3):
+            site.submit(RemoveNode(id=f"node{number}", principal=TEST_USER, force=True))
+        await sleep(700)
+        assert site.calls == 0
+        (problem,) = site.problems()
+        assert f"`stackd cluster update --entry-dns-add {NAME}`" in problem.next
+        site.list_names(NAME)
+        await sleep(15)
+        assert (site.published(), site.problems()) == ({address(4)}, [])
+        site.submit(ReportClusterRestore())
+        assert [problem.what for problem in site.problems()] == [f"the DNS records of {NAME} are waiting for a decision"]
+
+    play(story)
+
+
+def test_restored_cluster_keeps_the_records_once_a_node_of_the_backup_reports():
+    async def story(site):
+        await restore(site)
+        site.submit(ReportCopies(node_id="node2", found=()))
+        site.register(2)
+        await sleep(20)
+        assert (site.published(), site.problems()) == ({TWO, address(4)}, [])
+
+    play(story)
+
+
+def test_neither_a_cluster_file_nor_another_name_claims_the_records_of_the_original():
+    async def story(site):
+        await restore(site)
+        declared = IngressChanges(entry_dns_add=(NAME, "new.example.com"), entry_dns_remove=(NAME,))
+        site.submit(UpdateCluster(principal=Principal(kind=PrincipalKind.SOURCE, name="ops"), ingress=declared))
+        site.list_names("drill.example.com")
+        await sleep(60)
+        assert [change[:3] for change in site.provider.changes] == [("add", "drill.example.com", address(4))]
+        assert [problem.subject for problem in site.problems()] == ["new.example.com", NAME]
+
+    play(story)
+
+
+def test_restored_cluster_forgets_a_name_without_removing_its_records():
+    async def story(site):
+        await restore(site)
+        site.list_names(remove=(NAME,))
+        await sleep(5)
+        assert (site.calls, site.view.cluster.entry_names, site.problems()) == (0, (), [])
+        assert site.events()[-1].startswith(f"dns.released: the A record {THREE} of node3 stays until you delete it")
+
+    play(story)
+
+
+def test_drain_in_a_restored_cluster_warns_instead_of_waiting():
+    async def story(site):
+        await restore(site)
+        assert site.node(4).dns_wait == ""
+        site.update(4, availability=Availability.DRAIN)
+        assert (site.node(4).dns_wait, "since the restore" in site.node(4).dns_warning) == ("", True)
 
     play(story)
 
