@@ -81,6 +81,7 @@ class MirrorFiles:
             mirror.assignment = by_name.get(name)
             if _plan_of(mirror) != before:
                 mirror.accepted.clear()
+                mirror.has_room = False
                 mirror.failed_move = None
                 self._start_over(mirror)
 

@@ -85,7 +85,13 @@ class CopyKeeper:
             return None
         contents = self._files.contents(self.name)
         error = self._attempts.error or self._report.error or contents.error
-        return replace(self._report, error=error, volumes=contents.volumes, moved_out=contents.moved_out)
+        return replace(
+            self._report,
+            error=error,
+            volumes=contents.volumes,
+            moved_out=contents.moved_out,
+            is_measuring=contents.is_measuring,
+        )
 
     def assign(self, assignment: MirrorAssignment | None) -> None:
         if assignment != self._assignment:

@@ -55,7 +55,9 @@ class Moves:
         try:
             joining = await self._accept_without_copy()
             leaving = [name for name in mirror.outgoing if name in mirror.bound]
-            await self._check_room(joining, leaving)
+            if not mirror.has_room:  # once, so that it doesn't lengthen the stop
+                await self._check_room(joining, leaving)
+                mirror.has_room = True
             if mirror.failed_move is not None and mirror.failed_move.lacks_room:
                 mirror.failed_move = None
             if self._must_wait([*joining, *leaving]):
@@ -68,6 +70,7 @@ class Moves:
         except (StackdError, OSError) as error:
             lacks_room = isinstance(error, StackdError) and error.code == NO_ROOM
             mirror.failed_move = FailedMove(describe_error(error), time.monotonic() + RETRY_SECONDS, lacks_room)
+            mirror.has_room = False
             mirror.due.set()  # an outgoing volume has to be bound again
             log.warning("failed to move a volume: mirror=%s error=%s", mirror.name, mirror.failed_move.error)
 

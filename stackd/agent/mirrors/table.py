@@ -22,6 +22,7 @@ class Contents(NamedTuple):
     volumes: tuple[str, ...] = ()
     moved_out: tuple[str, ...] = ()
     error: str = ""
+    is_measuring: bool = False
 
 
 def unavailable(reason: str) -> TaskFault:
@@ -94,6 +95,8 @@ class LocalMirror:
     accepted: set[str] = field(default_factory=set)
     """The incoming volumes that are inside, and need no copy."""
     error: str = ""
+    has_room: bool = False
+    """The volumes that have to move were measured, and fit."""
     failed_move: FailedMove | None = None
     due: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when the mirror needs a pass."""
@@ -106,6 +109,7 @@ class LocalMirror:
     def forget_filesystem(self) -> None:
         """Drop all that another node may change once the filesystem is unmounted here."""
         self.mount_point = self.failed_move = None
+        self.has_room = False
         self.bound = frozenset()
         self.inside, self.arrived, self.accepted = [], {}, set()
 
@@ -171,7 +175,8 @@ class MirrorTable:
             volumes.update(mirror.inside)
         moved_out = (name for name in mirror.outgoing if self.memberships.stage_of(name) is Stage.MOVED_OUT)
         error = mirror.error or ("" if mirror.failed_move is None else mirror.failed_move.error)
-        return Contents(tuple(sorted(volumes)), tuple(sorted(moved_out)), error)
+        is_measuring = bool(mirror.incoming or mirror.outgoing) and not mirror.has_room and mirror.failed_move is None
+        return Contents(tuple(sorted(volumes)), tuple(sorted(moved_out)), error, is_measuring)
 
     def mirror_of(self, volume: str) -> LocalMirror | None:
         return next((mirror for mirror in self.mirrors.values() if volume in self.volumes_of(mirror)), None)

@@ -35,7 +35,7 @@ def test_volume_moves_in_after_its_task_has_stopped_and_out_again(node):
         node.order(incoming=joining(node))
         new = node.assign("grep last /data/words")
         await waits_for(new, "to be copied into its mirror")
-        assert node.contents == Contents()
+        await until(lambda: node.contents == Contents(), "it has measured")
 
         await node.stop(old)
         original = describe_tree(folder)
@@ -74,7 +74,7 @@ def test_volume_that_does_not_fit_stays_in_use_where_it_is(node):
         (folder / "large").write_bytes(b"x" * (40 << 20))
         task = await node.start()
         node.order(incoming=joining(node))
-        await until(lambda: node.contents.error, "it has failed")
+        await until(lambda: not node.contents.is_measuring, "it has measured")
 
         assert node.contents.error.startswith(f"the data of {node.volume} needs 40.")
         assert node.contents.error.endswith("MiB free; raise `x-stackd.volumes.mirror`")

@@ -77,6 +77,8 @@ class MirrorNodes:
         self.nodes = list(nodes)
         self.mirrors = {}
         self.errors = {}
+        self.measuring = set()
+        """The nodes that don't know yet whether the volumes fit."""
         self.full = set()
         self.cut_off = set()
         self._is_used = is_used
@@ -156,6 +158,7 @@ class MirrorNodes:
             error=self.errors.get(node_id, ""),
             volumes=tuple(sorted(mirror.inside)) if copy.is_serving else (),
             moved_out=own.moved_out if copy.is_serving else (),
+            is_measuring=node_id in self.measuring,
             reserved_bytes=own.reserved_bytes,
             number=own.number,
             assigned_volumes=own.listed,

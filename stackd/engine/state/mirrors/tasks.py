@@ -68,7 +68,9 @@ def stops_for_copy(view: View, task: Task) -> bool:
     mirror = mirror_of_task(view, task)
     if mirror is None or task.node_id != mirror.order.primary:
         return False
-    return not set(volumes_being_copied(mirror)).isdisjoint(task_volumes(view, task))
+    report = mirror.report_of(task.node_id)
+    has_room = report is not None and not report.is_measuring
+    return has_room and not set(volumes_being_copied(mirror)).isdisjoint(task_volumes(view, task))
 
 
 def awaits_second_copy(view: View, task: Task) -> bool:

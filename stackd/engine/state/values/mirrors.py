@@ -125,6 +125,8 @@ class MirrorReport(Record):
     number: int = 0
     assigned_volumes: tuple[str, ...] = ()
     """With `number`, a part of the assignment that came with `order`, from which the leader can re-create a lost record."""
+    is_measuring: bool = False
+    """The node has yet to find out whether the incoming or outgoing volumes fit, so their tasks needn't stop."""
 
 
 class IncomingVolume(Record):

@@ -111,6 +111,18 @@ def test_a_service_runs_on_while_its_data_cannot_be_copied_in():
     cluster.until_whole()
 
 
+def test_a_service_stops_for_the_copy_only_once_its_data_is_known_to_fit():
+    cluster = a_plain_database()
+    tasks = cluster.tasks()
+    cluster.drbd.measuring.add("node2")
+    cluster.run(mounting("data"), mirrored())
+    cluster.rounds(20, MINUTE)
+    assert (cluster.tasks(), cluster.mirror().volumes) == (tasks, ())
+    cluster.drbd.measuring.clear()
+    cluster.until_whole()
+    assert cluster.mirror().volumes == ("data",)
+
+
 def test_a_service_runs_on_if_the_node_with_its_data_cannot_hold_a_mirror():
     cluster = a_plain_database()
     cluster.set_support(2, NO_DRBD)
