@@ -6,10 +6,12 @@ import pytest
 
 from stackd.engine.state.values import RolloutState
 from stackd.manager.dispatcher import image_prefetch
+from stackd.manager.dispatcher.standby_images import StandbyImages
 from stackd.spec.stack import UpdateOrder
 from tests.simulation.cluster_scenarios_support import now, rollout, until
 from tests.support.simulator.cluster import SimulatedCluster
 from tests.support.simulator.loop import run
+from tests.support.simulator.mirror_history import MirrorHistory
 from tests.support.simulator.stacks import a_service, a_stack
 
 SLOW = "img:pulls-in-60s"
@@ -57,3 +59,11 @@ def test_release_completes_although_the_leader_restarts_during_the_pulls():
 
     seconds, _ = release(UpdateOrder.STOP_FIRST, 6, restart)
     assert seconds < 2.5 * 60
+
+
+def test_the_node_with_a_second_copy_pulls_each_image_before_it_needs_it():
+    history = MirrorHistory(2, changes=0, faults=0)
+    for manager in history.cluster.managers:
+        manager.controllers = lambda writer, _, manager=manager: [StandbyImages(writer, manager.session).controller]
+    run(history.run(), grain=0.25)
+    assert sorted(len(node.host.prefetched) for node in history.cluster.nodes) == [0, 0, 2]

@@ -54,14 +54,13 @@ def standby_pulls(view: View) -> Iterator[Pull]:
 def _request(view: View, service: Service, status: NodeStatus) -> PrefetchRequest | None:
     spec = spec_of(view, service.spec)
     image = spec.container.image
-    if image.startswith("sha256:") or not (
-        "docker" in status.description.executors or chosen_executor(service, spec) == CONTAINER
-    ):
+    runs_image = "docker" in status.description.executors or chosen_executor(service, spec) == CONTAINER
+    if not runs_image or not registry_of(image) or image.startswith("sha256:"):
         return None
     name = normalize_image_name(image)
     if pushed := next((one for one in (view.cluster.images if view.cluster is not None else ()) if one.name == name), None):
         return PrefetchRequest(image=image, pushed=pushed)
-    return request_for(spec) if registry_of(image) and spec.container.pull_policy != "never" else None
+    return request_for(spec) if spec.container.pull_policy != "never" else None
 
 
 class StandbyImages:

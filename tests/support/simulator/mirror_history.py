@@ -215,12 +215,12 @@ class MirrorHistory:
     def __init__(self, seed, *, changes=8, faults=10, seconds=240.0, only=()):
         self.events = Counter()
         self.done = Counter()
-        self._cluster = SimulatedCluster(seed, nodes=3 + seed % 2, managers=3)
-        self._cluster.data.turn_off()  # it expects a volume to stay on its host
-        self._cluster.checker.observers.append(self._count_events)
-        self._hosts = MirrorHosts(self._cluster)
-        self._faults = MirrorFaults(self._cluster, self._hosts, only)
-        self._rng = self._cluster.make_rng("user")
+        self.cluster = SimulatedCluster(seed, nodes=3 + seed % 2, managers=3)
+        self.cluster.data.turn_off()  # it expects a volume to stay on its host
+        self.cluster.checker.observers.append(self._count_events)
+        self._hosts = MirrorHosts(self.cluster)
+        self._faults = MirrorFaults(self.cluster, self._hosts, only)
+        self._rng = self.cluster.make_rng("user")
         self._counts = changes, faults
         self._seconds = seconds
         self._starts_plain = bool(changes) and self._rng.random() < 0.5
@@ -235,7 +235,7 @@ class MirrorHistory:
 
     async def run(self):
         """Raise Violation or BrokenGuaranteeError if a check fails."""
-        cluster = self._cluster
+        cluster = self.cluster
         changes, faults = self._counts
         async with cluster.running(late=len(cluster.nodes) - 1), asyncio.TaskGroup() as group:
             kernels = group.create_task(self._hosts.run())
@@ -264,13 +264,13 @@ class MirrorHistory:
         for _ in range(int(SETTLE_SECONDS)):
             written = self._hosts.writes[VOLUME]
             await asyncio.sleep(1)
-            gaps = self._cluster.convergence_gaps() or self._mirror_gaps()
+            gaps = self.cluster.convergence_gaps() or self._mirror_gaps()
             if not gaps and self._hosts.writes[VOLUME] > written:
                 return
-        raise Violation(f"seed {self._cluster.seed}: no whole mirror that takes writes: {'; '.join(gaps)}")
+        raise Violation(f"seed {self.cluster.seed}: no whole mirror that takes writes: {'; '.join(gaps)}")
 
     def _mirror_gaps(self):
-        mirror = self._cluster.view.mirror_of(VOLUME)
+        mirror = self.cluster.view.mirror_of(VOLUME)
         if mirror is None or not self._has_key:
             return [] if mirror is None and not self._has_key else [f"the mirror is {mirror}"]
         is_complete = set(self._volumes) <= set(mirror.volumes) and mirror.order.size_bytes >= self._gibibytes * GIB
@@ -292,15 +292,15 @@ class MirrorHistory:
         services = [self._service("db", self._volumes, self._gibibytes * GIB if self._has_key else 0)]
         if self._has_worker:
             services.append(self._service("worker", [VOLUME], 0))
-        prepared = prepare([(a_stack("shop", *services), Owner())], self._cluster.key)
+        prepared = prepare([(a_stack("shop", *services), Owner())], self.cluster.key)
         notes = StackKeys(stack="shop", unmirrored=() if self._has_key else ("shop_db",))
         label = f"at {asyncio.get_running_loop().time():.3f}"
         command = ApplyStacks(label=label, stacks=prepared.manifests, principal=SYSTEM, ignored_keys=(notes,))
-        reply = await self._cluster._call_with_retry(lambda writer: deploy(writer, prepared, command))
+        reply = await self.cluster._call_with_retry(lambda writer: deploy(writer, prepared, command))
         assert not hasattr(reply, "code"), reply
 
     def _service(self, name, volumes, size):
-        service = a_service(name, f"img:v{self._image}:stops-in-4s", failure_action=FailureAction.CONTINUE)
+        service = a_service(name, f"img:stops-in-4s-v{self._image}", failure_action=FailureAction.CONTINUE)
         mounts = tuple(Mount(type=MountType.VOLUME, source=volume, target=f"/srv/{volume}") for volume in volumes)
         task = replace(service.task, container=replace(service.task.container, mounts=mounts))
         return replace(service, task=task, settings=replace(service.settings, mirror_bytes=size))
@@ -326,18 +326,18 @@ class MirrorHistory:
         await self._deploy()
 
     async def _drain(self):
-        node = self._rng.choice(self._cluster.nodes)
-        await self._cluster.submit(UpdateNode(id=node.id, availability=Availability.DRAIN, principal=SYSTEM))
+        node = self._rng.choice(self.cluster.nodes)
+        await self.cluster.submit(UpdateNode(id=node.id, availability=Availability.DRAIN, principal=SYSTEM))
         await asyncio.sleep(self._rng.uniform(0, 20))
-        await self._cluster.submit(UpdateNode(id=node.id, availability=Availability.ACTIVE, principal=SYSTEM))
+        await self.cluster.submit(UpdateNode(id=node.id, availability=Availability.ACTIVE, principal=SYSTEM))
 
     async def _move(self):
         with suppress(Unavailable):
-            if (mirror := self._cluster.view.mirror_of(VOLUME)) is not None and mirror.volumes and not mirror.outgoing:
-                to = self._rng.choice(self._cluster.nodes).id
-                await self._cluster.submit(MoveVolumes(names=mirror.volumes, node=to, to=to, principal=SYSTEM))
+            if (mirror := self.cluster.view.mirror_of(VOLUME)) is not None and mirror.volumes and not mirror.outgoing:
+                to = self._rng.choice(self.cluster.nodes).id
+                await self.cluster.submit(MoveVolumes(names=mirror.volumes, node=to, to=to, principal=SYSTEM))
 
     async def _redeploy(self):
-        await self._cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
+        await self.cluster.submit(RemoveStack(name="shop", principal=SYSTEM))
         await asyncio.sleep(self._rng.uniform(0, 20))
         await self._deploy()
