@@ -86,7 +86,12 @@ def review_dispute(draft: Draft, mirror: Mirror) -> None:
     if order is None:
         return
     mirror = end_dispute(draft, mirror, order)
-    if not mirror.is_retired:
+    if mirror.is_retired:
+        return
+    if not mirror.names:  # nothing would ever end it
+        is_unused = not any(report.assigned_volumes for report in mirror.reports)
+        retire(draft, mirror, "it has no volumes", deletes_copies=is_unused)
+    else:
         emit(draft, mirror, "mirror.recovered", "the nodes have reported the mirror's latest state")
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -30,8 +30,11 @@ _READ: tuple[type[Row], ...] = (Mirror, Node, NodeStatus, Cluster, Service, Stac
 """The records on which the stage depends. The end of a task, which it reads too, counts as a change of capacity."""
 
 
-def review_mirrors(draft: Draft, dirty: Dirty) -> None:
-    """Review all mirrors if anything that they depend on has changed, or one of their timers is due."""
+def review_mirrors(draft: Draft, dirty: Dirty, isolated: Callable[..., None]) -> None:
+    """Review all mirrors if anything that they depend on has changed, or one of their timers is due.
+
+    `isolated` calls a function with its arguments, so that a fault in one mirror keeps no other from failing over.
+    """
     if not has_mirrors(draft):
         return
     if not (MIRRORS in dirty.services or dirty.capacity_changed or any(map(draft.changed, _READ))):
@@ -40,13 +43,13 @@ def review_mirrors(draft: Draft, dirty: Dirty) -> None:
         mirror = _without_removed_nodes(draft, mirror)
         draft.put(mirror)
         if mirror.is_disputed:
-            review_dispute(draft, mirror)
-    _review_contents(draft)
+            isolated(review_dispute, draft, mirror)
+    isolated(_review_contents, draft)
     for mirror in _all_mirrors(draft):
         if mirror.is_disputed:
             continue
         if not mirror.is_retired:
-            _advance(draft, mirror, members_of(draft, mirror))
+            isolated(_advance_mirror, draft, mirror)
         elif not mirror.reports:
             draft.delete(Mirror, mirror.id)
     _mark_tasks(draft, dirty)
@@ -77,13 +80,17 @@ def _review_contents(draft: Draft) -> None:
             create_mirror(draft, group)
 
 
-def _advance(draft: Draft, mirror: Mirror, members: Sequence[Service]) -> None:
+def _advance_mirror(draft: Draft, mirror: Mirror) -> None:
     """Give a mirror its next order, if it is due, and set the timer for the next decision that depends on the time."""
+    members = members_of(draft, mirror)
     mirror = _with_intentions(draft, mirror, members)
+    wishes = wishes_for(draft, mirror, members)
+    if len(wishes.nodes) < 2 and mirror.answer_of(mirror.order.primary) and mirror.order.phase is MirrorPhase.ALONE:
+        mirror = replace(mirror, is_planned=False)  # no second copy is in sight
     draft.put(mirror)
     # The last report of a node that has died since would get it chosen, or get the only other copy overwritten.
     reports = [report for report in mirror.reports if is_connected(draft, report.node_id)]
-    order = next_order(mirror.order, reports, wishes_for(draft, mirror, members))
+    order = next_order(mirror.order, reports, wishes)
     if order != mirror.order:
         mirror = give_order(draft, mirror, order)
         draft.more[MIRRORS] = None  # the next order may need no report

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import (
@@ -12,15 +13,20 @@ from stackd.engine.admit.inputs import (
     RemoveStack,
     RemoveVolume,
     ReportNode,
+    ReportSurvey,
     ReportVolumes,
 )
+from stackd.engine.state.model.data_operations import DataRollback, ReturningVolume, SavedVolume
 from stackd.engine.state.status import VolumeBackup
-from stackd.engine.state.values import NodeState
+from stackd.engine.state.values import BackupTarget, NodeState
+from stackd.engine.state.values.data_identity import TargetSurvey
 from stackd.engine.state.values.mirrors import Link, MirrorPhase
 from stackd.engine.state.values.nodes import MirrorSupport
+from stackd.manager.deploy.rollback_snapshots import present_copy
 from stackd.manager.dispatcher.mirrors import mirror_assignments
+from stackd.spec.stack import BackupSettings
 from tests.support.builders.engine import TEST_USER
-from tests.support.builders.mirrors import a_mirrored_database, mirrored, mounting
+from tests.support.builders.mirrors import MirrorCluster, a_mirrored_database, mirrored, mounting
 from tests.support.mirrors import kernel
 
 
@@ -213,3 +219,31 @@ def test_a_volume_that_no_task_has_ever_mounted_can_be_deleted():
     assert remove(cluster, primary, "spare").changed
     cluster.submit(ReportVolumes(node_id=primary, removed=("spare",)))
     cluster.until(lambda: len(cluster.view.mirrors) == 1)
+
+
+def test_a_rollback_with_data_goes_on_at_the_new_primary():
+    cluster = a_mirrored_database()
+    (copy,) = cluster.view.copies_of("data")
+    saved = SavedVolume(name="data", lineage=copy.identity.lineage, target="nas", snapshot="1234", at=cluster.now)
+    volumes = (ReturningVolume(saved=saved, node_id="node1"),)
+    rollback = DataRollback(id="r1", target="", stacks=("shop",), volumes=volumes, principal=TEST_USER, started_at=cluster.now)
+    cluster.put(replace(cluster.view.cluster, data_rollback=rollback))
+    cluster.lose(1)
+    cluster.until(lambda: cluster.pair() == (2, 1))
+    assert [volume.node_id for volume in cluster.view.cluster.data_rollback.volumes] == ["node2"]
+    assert present_copy(cluster.view, saved).node_id == "node2"
+
+
+def test_a_missing_volume_is_restored_into_its_mirror_before_any_task_starts():
+    cluster = MirrorCluster()
+    target = BackupTarget(name="nas", location="/nas", sealed=b"", created_at=cluster.now)
+    cluster.put(replace(cluster.view.cluster, backup_targets=(target,)))
+    cluster.drain(1)
+    cluster.run(mounting("data"), mirrored(restores_missing=True, backup=BackupSettings(schedule="@daily")))
+    cluster.submit(ReportSurvey(survey=TargetSurvey(target="nas", at=cluster.now)))
+    cluster.rounds(20)
+    assert cluster.waits()[1] == "restoring volume data on host2, if it has a backup"
+    restore(cluster, "node2", "started")
+    restore(cluster, "node2", "done")
+    cluster.until_whole()
+    assert cluster.serving_nodes() == ["node2"]

@@ -64,7 +64,7 @@ def test_a_new_service_waits_and_says_why_while_no_node_can_hold_its_mirror():
     )
     cluster.set_support(2, MirrorSupport(free_bytes=GIB))
     cluster.settle()
-    assert cluster.pair() == (2,)
+    assert (cluster.pair(), cluster.mirror().is_planned) == ((2,), False)
 
 
 def test_no_mirror_is_made_without_encryption():

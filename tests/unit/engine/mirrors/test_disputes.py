@@ -134,3 +134,16 @@ def test_a_mirror_that_is_being_created_gives_way_to_one_that_a_node_reports():
     cluster.until(lambda: len(cluster.view.mirrors) == 1)
     assert cluster.mirror().id == key
     assert [cluster.state(task) for task in cluster.live()] == [TaskState.RUNNING]
+
+
+def test_an_unknown_mirror_that_never_got_its_volume_is_deleted():
+    cluster = MirrorCluster()
+    cluster.run(mounting("data"))
+    cluster.settle()
+    backup = back_up(cluster)
+    cluster.drbd.errors[cluster.serving_nodes()[0]] = "volume data needs 3 GiB"
+    cluster.run(mounting("data"), mirrored())
+    cluster.until(lambda: cluster.mirror().is_whole)
+    go_back(cluster, backup, ReportClusterRestore())
+    cluster.until(lambda: "mirror.ended" in cluster.event_kinds() and not cluster.view.mirrors)
+    cluster.settle()

@@ -7,6 +7,8 @@ from msgspec.structs import replace
 
 from stackd.base.time import MINUTE, SECOND
 from stackd.engine.admit.inputs import ReportCopies, ReportNode
+from stackd.engine.mirrors import stage
+from stackd.engine.state.faults import FAULT
 from stackd.engine.state.services.task_waits import MIRROR_BUSY, MIRROR_UNAVAILABLE
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import HOST_SHUTDOWN, Availability, NodeState
@@ -275,3 +277,16 @@ def test_a_new_leader_sets_the_timers_again():
     cluster.new_leader()
     cluster.rounds(11, MINUTE)
     assert cluster.pair() == (1, 3)
+
+
+def test_a_fault_in_one_mirror_keeps_no_other_from_failing_over(monkeypatch):
+    cluster = MirrorCluster(2)
+    cluster.deploy(("web", mounting("data"), mirrored()), ("other", mounting("more"), mirrored()))
+    cluster.until_whole()
+    cluster.until_whole("more")
+    members_of = stage.members_of
+    monkeypatch.setattr(stage, "members_of", lambda view, mirror: 1 / 0 if "more" in mirror.names else members_of(view, mirror))
+    primary, secondary = cluster.pair()
+    cluster.lose(primary)
+    cluster.until(lambda: cluster.serving_nodes() == [f"node{secondary}"])
+    assert FAULT in cluster.event_kinds()
