@@ -51,7 +51,7 @@ def review_contents(draft: Draft, mirror: Mirror, group: VolumeGroup) -> None:
     if mirror.order.phase is MirrorPhase.CREATING and (reason := _why_creation_is_futile(draft, mirror, group)):
         retire(draft, mirror, reason, deletes_copies=True)
         return
-    if _is_unwanted(draft, group):
+    if _is_unwanted(draft, group) or _must_finish_leaving(mirror):
         mirror = replace(mirror, incoming=(), outgoing=mirror.volumes)
     else:
         size_bytes = max(mirror.order.size_bytes, group.wanted_bytes)
@@ -102,6 +102,16 @@ def _is_unwanted(view: View, group: VolumeGroup) -> bool:
     if any(service.settings.mirror_bytes or service.submitted.settings.mirror_bytes for service in group.services):
         return False
     return any(may_unmirror(view, service) for service in group.services)
+
+
+def _must_finish_leaving(mirror: Mirror) -> bool:
+    """Return True if volumes are moving out without an error. A new mirror follows if the key has returned meanwhile.
+
+    If that could be called off and begun again, the report of the first move might pass for the second, and lose later writes.
+    """
+    report = mirror.answer_of(mirror.order.primary)
+    has_failed = report is not None and bool(report.error) and not set(mirror.outgoing) <= set(report.moved_out)
+    return bool(mirror.outgoing) and not has_failed
 
 
 def _why_creation_is_futile(view: View, mirror: Mirror, group: VolumeGroup) -> str:

@@ -213,6 +213,21 @@ def test_a_failover_while_the_volumes_move_out_repeats_that_on_the_new_primary()
     cluster.until(lambda: not cluster.view.mirrors)
 
 
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_the_key_calls_off_only_a_move_out_that_has_failed(has_failed):
+    cluster = a_mirrored_database()
+    key = cluster.mirror().id
+    if has_failed:
+        cluster.drbd.errors["node1"] = "no room for the plain volume"
+        cluster.rounds(2)
+    cluster.run(mounting("data"), settings(), ignored_keys=CONSENT)
+    cluster.run(mounting("data"), mirrored())
+    cluster.drbd.errors.clear()
+    cluster.until(lambda: not cluster.mirror().outgoing)
+    cluster.until_whole()
+    assert (cluster.mirror().id == key) is has_failed
+
+
 def test_a_mirror_outlasts_its_stack_and_serves_it_again():
     cluster = a_mirrored_database()
     key = cluster.mirror().id
