@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections import deque
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.agent.mirrors import next_action as node_rules
-from stackd.agent.mirrors.next_action import Action
 from stackd.engine.mirrors import rules
-from stackd.engine.state.values.mirrors import Disk, Link, MirrorPhase
+from stackd.engine.state.values.mirrors import MirrorPhase
+from tests.support.mirrors import breaks
 from tests.support.mirrors.kernel import BrokenGuaranteeError
 from tests.support.mirrors.progress import ProgressCheck, whole_world
 from tests.support.mirrors.search import replay, search, search_from
@@ -36,92 +35,16 @@ def test_every_history_with_more_faults_or_nodes_keeps_the_guarantees(nodes, max
     check_all_states(nodes, max_faults)
 
 
-def misreading(function, change):
-    """Return a rule that gets the nodes' looks as `change` alters them."""
-    return lambda order, copies: function(order, {node_id: change(copy) for node_id, copy in copies.items()})
-
-
-def counts_late_reports(current_looks):
-    return lambda order, reports: current_looks(order, [replace(report, order=order) for report in reports])
-
-
-def chooses_before_the_link_is_cut(proven_nodes):
-    return misreading(proven_nodes, lambda copy: replace(copy, link=Link.DOWN))
-
-
-def trusts_a_rebooted_copy(proven_nodes):
-    return misreading(proven_nodes, lambda copy: replace(copy, disk=Disk.UP_TO_DATE) if copy.disk is Disk.CONSISTENT else copy)
-
-
-def overlooks_a_new_generation(proven_nodes):
-    return misreading(proven_nodes, lambda copy: replace(copy, is_ahead=False))
-
-
-def trusts_a_copy_that_was_catching_up(proven_nodes):
-    return lambda order, copies: proven_nodes(replace(order, was_whole=True), copies)
-
-
-def mixes_two_resyncs(are_in_sync):
-    return lambda primary, secondary: are_in_sync(primary, replace(secondary, last_resync=primary.last_resync))
-
-
-def goes_on_after_one_report(_):
-    def recovered_order(order, reports, answered):
-        return next((replace(report.order, epoch=rules.EPOCH_GAP) for report in reports), None)
-
-    return recovered_order
-
-
-def follows_older_orders(_):
-    return lambda order, stored: True
-
-
-def with_step(next_action, action, applies):
-    """Return a `next_action` that takes another step wherever `applies` says so."""
-
-    def broken(order, node_id, copy, *, has_connected):
-        return action if applies(order, node_id, copy) else next_action(order, node_id, copy, has_connected=has_connected)
-
-    return broken
-
-
-def is_detached(copy):
-    return copy.disk is Disk.CONSISTENT and not copy.is_attached
-
-
-def resumes_by_itself(next_action):
-    return with_step(next_action, Action.RESUME, lambda order, _, copy: copy.is_frozen and order.phase is MirrorPhase.WHOLE)
-
-
-def starts_again_while_linked(next_action):
-    """The primary acts as if it were alone once its disk has failed."""
-
-    def broken(order, node_id, copy, *, has_connected):
-        if order.phase is MirrorPhase.WHOLE and node_id == order.primary and not copy.is_serving:
-            order = replace(order, phase=MirrorPhase.ALONE)
-        return next_action(order, node_id, copy, has_connected=has_connected)
-
-    return broken
-
-
-def trusts_the_bitmap_of_a_rebooted_copy(next_action):
-    return with_step(next_action, Action.ATTACH, lambda order, _, copy: order.phase is MirrorPhase.ALONE and is_detached(copy))
-
-
-def resumes_before_it_kills(release):
-    return lambda copy: release(replace(copy, has_users=False))
-
-
 BREAKS = [
-    (chooses_before_the_link_is_cut, rules, "proven_nodes", ("the leader orders CHOOSING", "b loses its disk")),
-    (trusts_a_rebooted_copy, rules, "proven_nodes", ("b loses its disk",)),
-    (overlooks_a_new_generation, rules, "proven_nodes", ("a loses its disk", "b loses power")),
-    (trusts_a_copy_that_was_catching_up, rules, "proven_nodes", ("a loses the link",)),
-    (mixes_two_resyncs, rules, "_are_in_sync", ("a loses the link",)),
-    (resumes_by_itself, node_rules, "next_action", ("a loses the link",)),
-    (starts_again_while_linked, node_rules, "next_action", ("a loses its disk",)),
-    (trusts_the_bitmap_of_a_rebooted_copy, node_rules, "next_action", ("the secondary returns", "a loses power")),
-    (resumes_before_it_kills, node_rules, "_release", ("a loses the link",)),
+    (breaks.chooses_before_the_link_is_cut, rules, "proven_nodes", ("the leader orders CHOOSING", "b loses its disk")),
+    (breaks.trusts_a_rebooted_copy, rules, "proven_nodes", ("b loses its disk",)),
+    (breaks.overlooks_a_new_generation, rules, "proven_nodes", ("a loses its disk", "b loses power")),
+    (breaks.trusts_a_copy_that_was_catching_up, rules, "proven_nodes", ("a loses the link",)),
+    (breaks.mixes_two_resyncs, rules, "_are_in_sync", ("a loses the link",)),
+    (breaks.resumes_by_itself, node_rules, "next_action", ("a loses the link",)),
+    (breaks.starts_again_while_linked, node_rules, "next_action", ("a loses its disk",)),
+    (breaks.trusts_the_bitmap_of_a_rebooted_copy, node_rules, "next_action", ("the secondary returns", "a loses power")),
+    (breaks.resumes_before_it_kills, node_rules, "_release", ("a loses the link",)),
 ]
 
 
@@ -164,9 +87,9 @@ START = "a: ATTACH, a: PROMOTE, a: MOUNT, a: starts a task"
 @pytest.mark.parametrize(
     ("plant", "module", "rule", "history"),
     [
-        (counts_late_reports, rules, "current_looks", f"{LATE_REPORT}, {START}"),
-        (follows_older_orders, node_rules, "replaces", f"{TAKEOVER}, a receives ALONE on a, {START}"),
-        (goes_on_after_one_report, rules, "recovered_order", EARLY_RECOVERY),
+        (breaks.counts_late_reports, rules, "current_looks", f"{LATE_REPORT}, {START}"),
+        (breaks.follows_older_orders, node_rules, "replaces", f"{TAKEOVER}, a receives ALONE on a, {START}"),
+        (breaks.goes_on_after_one_report, rules, "recovered_order", EARLY_RECOVERY),
     ],
     ids=["counts_late_reports", "follows_older_orders", "goes_on_after_one_report"],
 )

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections import Counter
 
 import pytest
-from msgspec.structs import replace
 
 from stackd.agent.mirrors import next_action as node_rules
 from stackd.agent.mirrors.next_action import Action
 from stackd.engine.mirrors import contents, orders, rules
 from stackd.engine.schedule import start_conditions
 from stackd.engine.slots import slots
-from stackd.engine.state.values.mirrors import Disk, Link, MirrorPhase
+from stackd.engine.state.values.mirrors import Link, MirrorPhase
+from tests.support.mirrors import breaks
 from tests.support.simulator.loop import run
 from tests.support.simulator.mirror_history import MirrorHistory
 
@@ -32,39 +32,6 @@ def test_no_confirmed_write_is_lost_and_the_mirror_becomes_whole_again(seeds):
     assert [kind for kind in EVENTS if not events[f"mirror.{kind}"]] == []
 
 
-def misreading(proven_nodes, change):
-    return lambda order, copies: proven_nodes(order, {node_id: change(copy) for node_id, copy in copies.items()})
-
-
-def counts_late_reports(current_looks):
-    return lambda order, reports: current_looks(order, [replace(report, order=order) for report in reports])
-
-
-def chooses_before_the_link_is_cut(proven_nodes):
-    return misreading(proven_nodes, lambda copy: replace(copy, link=Link.DOWN))
-
-
-def trusts_a_rebooted_copy(proven_nodes):
-    return misreading(proven_nodes, lambda copy: replace(copy, disk=Disk.UP_TO_DATE) if copy.disk is Disk.CONSISTENT else copy)
-
-
-def overlooks_a_new_generation(proven_nodes):
-    return misreading(proven_nodes, lambda copy: replace(copy, is_ahead=False))
-
-
-def follows_older_orders(_):
-    return lambda order, stored: True
-
-
-def starts_again_while_linked(next_action):
-    def broken(order, node_id, copy, *, has_connected):
-        if order.phase is MirrorPhase.WHOLE and node_id == order.primary and not copy.is_serving:
-            order = replace(order, phase=MirrorPhase.ALONE)
-        return next_action(order, node_id, copy, has_connected=has_connected)
-
-    return broken
-
-
 def connects_as_secondary(next_action):
     def broken(order, node_id, copy, *, has_connected):
         if order.phase is MirrorPhase.CATCHING_UP and copy.is_primary:
@@ -74,10 +41,6 @@ def connects_as_secondary(next_action):
         return next_action(order, node_id, copy, has_connected=has_connected)
 
     return broken
-
-
-def resumes_before_it_kills(release):
-    return lambda copy: release(replace(copy, has_users=False))
 
 
 def leaves_the_volumes_behind(_):
@@ -97,14 +60,14 @@ def copies_no_data_in(_):
 
 
 BREAKS = [
-    (counts_late_reports, rules, "current_looks", "disk failure", f"{STALE}|{STUCK}"),
-    (chooses_before_the_link_is_cut, rules, "proven_nodes", "disk fails during a choice", STALE),
-    (trusts_a_rebooted_copy, rules, "proven_nodes", "double fault", STALE),
-    (overlooks_a_new_generation, rules, "proven_nodes", "double fault", STALE),
-    (follows_older_orders, node_rules, "replaces", "late order,power cut", STALE),
-    (starts_again_while_linked, node_rules, "next_action", "partition,pause", STALE),
+    (breaks.counts_late_reports, rules, "current_looks", "disk failure", f"{STALE}|{STUCK}"),
+    (breaks.chooses_before_the_link_is_cut, rules, "proven_nodes", "disk fails during a choice", STALE),
+    (breaks.trusts_a_rebooted_copy, rules, "proven_nodes", "double fault", STALE),
+    (breaks.overlooks_a_new_generation, rules, "proven_nodes", "double fault", STALE),
+    (breaks.follows_older_orders, node_rules, "replaces", "late order,power cut", STALE),
+    (breaks.starts_again_while_linked, node_rules, "next_action", "partition,pause", STALE),
     (connects_as_secondary, node_rules, "next_action", "link cut", STUCK),
-    (resumes_before_it_kills, node_rules, "_release", "pause", STALE),
+    (breaks.resumes_before_it_kills, node_rules, "_release", "pause", STALE),
     (leaves_the_volumes_behind, orders, "follow_primary", "power cut", STUCK),
     (stops_no_task, slots, "mirror_eviction_reason", "", STUCK),
     (starts_without_the_mirror, start_conditions, "why_mirror_waits", "", "of its .* writes|" + STUCK),
