@@ -1,4 +1,4 @@
-"""What the volume commands do to a volume in a mirror (design/mirrors). None of them replaces a copy that may be serving."""
+"""Admission of the volume commands for a volume in a mirror (design/mirrors). None replaces a copy that may be serving."""
 
 from __future__ import annotations
 
