@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 
 import pytest
@@ -49,6 +50,17 @@ def test_volume_release_and_rm_send_the_given_options(stackd: CliRunner) -> None
         ReleaseVolumeRequest(name="shop_data", to="west"),
         RemoveVolumeRequest(name="shop_data", node="east"),
     ]
+
+
+@pytest.mark.parametrize(("answer", "options", "is_sent"), [("n", (), False), ("y", (), True), ("n", ("--yes",), True)])
+def test_choosing_a_copy_of_a_waiting_mirror_names_the_risk_and_asks(stackd, monkeypatch, answer, options, is_sent):
+    mirror = MirrorView(id="m1", state="waiting", volumes=("shop_data",), has_fault=True, message="east is down")
+    stackd.control.volume_list = (a_copy(mirror=mirror),)
+    stackd.interactive = True
+    monkeypatch.setattr("sys.stdin", io.StringIO(f"{answer}\n"))
+    ended = stackd("volume", "abandon", "shop_data", "--to", "west", *options)
+    assert "The data on west may lack confirmed writes" in " ".join(ended.err.split())
+    assert any(isinstance(one, ReleaseVolumeRequest) for one in stackd.control.requests) is is_sent
 
 
 def test_node_drain_warns_about_tasks_with_volumes_on_the_node(stackd: CliRunner) -> None:
