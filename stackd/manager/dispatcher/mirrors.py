@@ -72,14 +72,14 @@ class MirrorChanges:
         self._view = view
         self._nodes = self._concerned_nodes()
 
-    def notice(self, changes: Changes) -> set[NodeId]:
+    def notice(self, changes: Changes) -> list[NodeId]:
         if not self._nodes and not self._view.mirrors:
-            return set()
+            return []
         is_deleted = any(table == "mirrors" for table, _ in changes.deletes)
         if not is_deleted and not any(isinstance(row, Mirror | NodeStatus | Service | Volume) for row in changes.puts):
-            return set()
+            return []
         former, self._nodes = self._nodes, self._concerned_nodes()
-        return former | self._nodes
+        return sorted(former | self._nodes)
 
     def _concerned_nodes(self) -> set[NodeId]:
         nodes: set[NodeId] = set()

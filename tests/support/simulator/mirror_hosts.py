@@ -81,6 +81,7 @@ class MirrorHosts(MirrorNodes):
         self._plain = Counter()
         self._copied = {}
         self._files = {}
+        self._mounts = {}
         self._retired = set()
         self._failure = None
         for node in cluster.nodes:
@@ -179,7 +180,7 @@ class MirrorHosts(MirrorNodes):
 
     def _kill_users(self, node_id, key):
         for container in self._running(node_id):
-            if self.mirrors[key].inside.intersection(container.volumes):
+            if self.mirrors[key] in self._mounts[container.task_id].values():
                 container.is_interrupted = True
                 self._by_id[node_id].host.end(container, 137)
 
@@ -202,20 +203,21 @@ class MirrorHosts(MirrorNodes):
             mirror.change(kernel.start_task, node_id)
             if not kernel.can_write(mirror.host(node_id)):
                 return False
+        self._mounts[container.task_id] = mirrors
         return True
 
     def _write(self, node_id):
-        """Let each running task write to its volumes."""
-        names = {name for container in self._running(node_id) for name in container.volumes}
+        """Let each running task write to what it has mounted at its start."""
+        mounts = [mount for container in self._running(node_id) for mount in self._mounts[container.task_id].items()]
         for mirror in self.mirrors.values():
-            if mirror.host(node_id).has_users and mirror.inside.isdisjoint(names):
+            if mirror.host(node_id).has_users and all(used is not mirror for _, used in mounts):
                 mirror.change(kernel.perform, node_id, Action.KILL_USERS, size_bytes=0, peer=None)
-        for name in sorted(names):
-            mirror = self._holder(node_id, name)
+        for name, mirror in mounts:
             if mirror is None:
                 self._confirm(self._plain, (node_id, name), name)
-            elif kernel.can_write(mirror.host(node_id)):
-                mirror.change(kernel.write, node_id)
+                continue
+            mirror.change(kernel.write, node_id)
+            if kernel.can_write(mirror.host(node_id)):  # otherwise the write hangs
                 self._confirm(self._copied, (mirror, name), name)
 
     def _confirm(self, counts, place, volume):
