@@ -59,15 +59,18 @@ class Node:
         self._server = None
 
     def start(self):
+        self.run(f"ip address replace {self.address}/16 dev eth0")
+        rules = render_table("inet stackd_filter", build_filter("eth0", (), (), (), TunnelStage.ON))
+        self.run("nft -f -", stdin=rules.encode())
+        self.start_adapter(TIMEOUT_SECONDS)
+
+    def start_adapter(self, timeout_seconds):
         source = io.BytesIO()
         with tarfile.open(fileobj=source, mode="w") as archive:
             archive.add(CHECKOUT / "stackd/drbd", "stackd/drbd")
             archive.add(Path(__file__).with_name("adapter_server.py"), "adapter_server.py")
         self.run("tar -xC /opt/code", stdin=source.getvalue())
-        self.run(f"ip address replace {self.address}/16 dev eth0")
-        rules = render_table("inet stackd_filter", build_filter("eth0", (), (), (), TunnelStage.ON))
-        self.run("nft -f -", stdin=rules.encode())
-        command = f"cd /opt/code; STACKD_MIRROR_TIMEOUT={TIMEOUT_SECONDS} exec /opt/python/bin/python3 -m adapter_server"
+        command = f"cd /opt/code; STACKD_MIRROR_TIMEOUT={timeout_seconds} exec /opt/python/bin/python3 -m adapter_server"
         self._server = subprocess.Popen(self.guest.command(command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def stop(self):
@@ -458,13 +461,13 @@ CASES = {
 }
 
 
-def build_image(directory):
+def build_image(directory, more_packages=()):
     """Build a disk with DRBD, this Python, and the part of stackd that the adapter imports."""
     image = Image(directory / "image")
     if image.disk.exists():
         return image
     image.tree.bootstrap("trixie")
-    image.tree.satisfy(PACKAGES.split())
+    image.tree.satisfy([*PACKAGES.split(), *more_packages])
     image.configure()
     shutil.copytree(sys.base_prefix, image.tree.root / "opt/python", dirs_exist_ok=True)
     shutil.copytree(Path(msgspec.__file__).parent, image.tree.root / "opt/code/msgspec", dirs_exist_ok=True)
