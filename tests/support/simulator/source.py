@@ -20,13 +20,10 @@ from stackd.gitops.snapshot import SourceSnapshot
 from stackd.manager.sources.deciding.deployer import SourceDeployer
 from stackd.manager.sources.options import SyncOptions
 from stackd.manager.sources.watching.watcher import SourceWatcher
-from stackd.spec.diagnostics.source_map import SourceMap
-from stackd.spec.load import LoadedStack
 from tests.support.builders.live_manager import at_once
 from tests.support.simulator.cluster import COMMAND_TIMEOUT_SECONDS, RETRY_DELAY_SECONDS, SimulatedCluster
 from tests.support.simulator.loop import VirtualClock
-from tests.support.simulator.spec_generator import GOOD_IMAGES, LAST_IMAGE
-from tests.support.simulator.stacks import a_service, a_stack
+from tests.support.simulator.spec_generator import GOOD_IMAGES, LAST_IMAGE, StackFile
 
 NAME = "main"
 REPOSITORIES = ("here", "there")
@@ -126,8 +123,7 @@ class SimulatedSource:
     # The Origin interface.
 
     async def snapshot(self) -> SourceSnapshot:
-        stacks = (a_stack(name, a_service(image=image, monitor_seconds=1.0)) for name, image in sorted(self._tree.items()))
-        loaded = (LoadedStack(one, SourceMap(), (), f"{one.name}.yaml", ()) for one in stacks)
+        loaded = (StackFile(name, {"web": {"image": image}}).load() for name, image in sorted(self._tree.items()))
         return SourceSnapshot(label=f"{self._repository} {sorted(self._tree.items())}", stacks=tuple(loaded))
 
     async def changed(self) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import msgspec
 
@@ -34,9 +34,9 @@ from stackd.engine.admit.inputs import (
 )
 from stackd.engine.state.values import SYSTEM, Availability, Owner
 from stackd.manager.deploy.staging import PreparedStacks, prepare
-from stackd.spec.stack import ServiceSpec, StackSpec
+from stackd.spec.stack import StackSpec
 from tests.support.simulator.cluster import SimulatedCluster, Violation
-from tests.support.simulator.spec_generator import SpecGenerator, make_runnable
+from tests.support.simulator.spec_generator import SpecGenerator, StackFile, make_runnable
 
 STACK_NAMES = ("shop", "blog", "mail", "wiki")
 
@@ -73,8 +73,8 @@ class Workload:
         self.counts: Counter[str] = Counter()
         self._cluster = cluster
         self._rng = cluster.make_rng("workload")
-        self._generator = SpecGenerator(cluster.make_rng("population"), len(cluster.nodes), canaries=canaries)
-        self._stacks: dict[str, StackSpec] = {}
+        self._generator = SpecGenerator(cluster.make_rng("population"), canaries=canaries)
+        self._stacks: dict[str, StackFile] = {}
         self._kinds: dict[str, tuple[int, Callable[[], Change | None]]] = {
             "deploy": (2, self._deploy),
             "edit": (5, self._edit),
@@ -117,8 +117,8 @@ class Workload:
         if not self._stacks:
             self._deploy()
         for stack in self._stacks.values():
-            services = tuple(make_runnable(service, len(self._cluster.nodes)) for service in stack.services)
-            await self._submit([self._put(FINAL_DEPLOYMENT, msgspec.structs.replace(stack, services=services))])
+            services = {name: make_runnable(service, len(self._cluster.nodes)) for name, service in stack.services.items()}
+            await self._submit([self._put(FINAL_DEPLOYMENT, replace(stack, services=services))])
         applied = {stack.name for stack in self._cluster.view.stacks.values() if not stack.owner.source}
         await self._remove(applied - set(self._stacks))
 
@@ -154,22 +154,20 @@ class Workload:
 
     def _edit(self) -> Change | None:
         """Edit one service in a stack's file, and redeploy the stack."""
-        if (stack := self._any_stack()) is None:
+        if (found := self._any_service()) is None:
             return None
-        edited = self._rng.randrange(len(stack.services))
-        services = list(stack.services)
-        services[edited] = self._generator.edited(services[edited])
-        return self._put("edit", msgspec.structs.replace(stack, services=tuple(services)))
+        return self._put("edit", self._edited(*found))
 
     def _set_spec(self) -> Change | None:
         """Update one service directly, without redeploying its stack."""
         if (found := self._any_service()) is None:
             return None
         stack, service = found
-        edited = self._generator.edited(service)
-        prepared = self._prepare(msgspec.structs.replace(stack, services=(edited,)))
+        loaded = self._edited(stack, service).load().spec
+        (edited,) = (one for one in loaded.services if one.name == service)
+        prepared = self._prepare(msgspec.structs.replace(loaded, services=(edited,)))
         (manifest,) = prepared.manifests[0].services
-        name = f"{stack.name}_{service.name}"
+        name = f"{stack.name}_{service}"
         command = SetSpec(name=name, spec=manifest.spec, settings=edited.settings, principal=SYSTEM, override=True)
         return Change("set spec", (_staged(prepared), command))
 
@@ -214,9 +212,12 @@ class Workload:
 
     # Helpers.
 
-    def _put(self, kind: str, stack: StackSpec) -> Change:
+    def _edited(self, stack: StackFile, service: str) -> StackFile:
+        return stack.with_service(service, self._generator.edited(stack.services[service]))
+
+    def _put(self, kind: str, stack: StackFile) -> Change:
         self._stacks[stack.name] = stack
-        prepared = self._prepare(stack)
+        prepared = self._prepare(stack.load().spec)
         command = ApplyStacks(label=kind, stacks=prepared.manifests, principal=SYSTEM)
         return Change(kind, (_staged(prepared), command))
 
@@ -227,14 +228,14 @@ class Workload:
         if (found := self._any_service()) is None:
             return None
         stack, service = found
-        return Change(kind, (command(f"{stack.name}_{service.name}"),))
+        return Change(kind, (command(f"{stack.name}_{service}"),))
 
-    def _any_stack(self) -> StackSpec | None:
+    def _any_stack(self) -> StackFile | None:
         return self._rng.choice(list(self._stacks.values())) if self._stacks else None
 
-    def _any_service(self) -> tuple[StackSpec, ServiceSpec] | None:
+    def _any_service(self) -> tuple[StackFile, str] | None:
         stack = self._any_stack()
-        return (stack, self._rng.choice(stack.services)) if stack else None
+        return (stack, self._rng.choice(list(stack.services))) if stack else None
 
 
 def _staged(prepared: PreparedStacks) -> StageContent:
