@@ -80,12 +80,12 @@ class _Replicas:
             slots |= slots_of(draft, service, missing)
         # A changed task's record may be deleted in this step, so its replica can't wait for the next.
         for key in sorted(changed):
-            self._review_replica(key, slots[key].tasks)
+            self._review_replica(key, slots[key].tasks, has_changed=True)
         for key in sorted(keys - changed):
             if draft.full:
                 draft.more[service.id] = None
                 return
-            self._review_replica(key, slots[key].tasks if key in slots else ())
+            self._review_replica(key, slots[key].tasks if key in slots else (), has_changed=False)
 
     def _has_findings(self, changed: set[SlotKey], *, is_whole: bool) -> bool:
         """Return False if no task has data, which spares most services all further work."""
@@ -93,9 +93,11 @@ class _Replicas:
         tasks = view.each_task_of_service(service_id) if is_whole else view.tasks_in_slots(service_id, changed)
         return any(view.status_of(task.id).outside_data for task in tasks)
 
-    def _review_replica(self, key: SlotKey, tasks: Sequence[Task]) -> None:
+    def _review_replica(self, key: SlotKey, tasks: Sequence[Task], *, has_changed: bool) -> None:
         draft, service = self._draft, self._service
         containers = list(containers_of(draft, service, key))
+        if not containers and not has_changed and self._is_scaled_away(tasks):
+            return  # its record has gone, and a later lack of replicas doesn't bring it back
         if not containers and not self._keeps_all and not any(draft.status_of(task.id).outside_data for task in tasks):
             return
         tasks = [task for task in tasks if not task.is_canary]
@@ -171,6 +173,12 @@ class _Replicas:
         if not settings.replicas:
             return any(container.folders for container in containers)
         return any(task.desired is not TaskState.REMOVE for task in tasks) or self._lacks_replicas
+
+    def _is_scaled_away(self, tasks: Sequence[Task]) -> bool:
+        settings = self._service.settings
+        if settings.mode in GLOBAL_MODES or not settings.replicas:
+            return False
+        return all(task.desired is TaskState.REMOVE for task in tasks)
 
     @cached_property
     def _lacks_replicas(self) -> bool:
