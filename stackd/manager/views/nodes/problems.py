@@ -28,6 +28,7 @@ from stackd.manager.views.hints import (
     CORRECT_CLOCK,
     advice_on_node,
 )
+from stackd.manager.views.mirrors.losses import has_second_copy
 from stackd.manager.views.nodes.listing import node_message, node_state_word
 from stackd.manager.views.nodes.reboots import is_away_for_reboot
 
@@ -99,7 +100,7 @@ def _remedies(view: View, status: NodeStatus) -> Remedies:
     if status.host_answers:
         return (restart, remove)
     in_use = (copy for copy in view.volumes_on(status.id) if users_of(view, copy) and not is_disposable(view, copy))
-    data = ", ".join(sorted(copy.name for copy in in_use))
+    data = ", ".join(sorted(copy.name for copy in in_use if not has_second_copy(view, copy)))
     without = f"without it and its data in {data}" if data else "without it"
     return (f"start {name} or its daemon again; to go on {without}, run {removal}", restart)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stackd.api.views import NodeView, ServiceView, TaskView
+from stackd.api.views import MirrorState, MirrorView, NodeView, ServiceView, TaskView
 from stackd.base.formatting import format_short_duration
 from stackd.engine.state.values import Availability, Role
 
@@ -20,6 +20,8 @@ CLOCK_TOLERANCE_SECONDS = 60
 class ClusterState:
     nodes: Sequence[NodeView]
     services: Sequence[ServiceView]
+    mirrors: Sequence[MirrorView] = ()
+    """The mirrors that haven't ended."""
 
     def node(self, node_id: str) -> NodeView | None:
         return next((node for node in self.nodes if node.id == node_id), None)
@@ -31,6 +33,8 @@ class HostFacts:
 
     boot_id: str
     clock_offset_seconds: float
+    kernel_without_drbd: str = ""
+    """The release of its newest installed kernel, if that lacks DRBD."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,13 +44,15 @@ class Baseline:
     absent_nodes: Collection[str]
     short_services: Mapping[str, int]
     """The running tasks of each such service, by name."""
+    faulty_mirrors: Collection[str] = frozenset()
 
     @classmethod
     def of(cls, cluster: ClusterState) -> Baseline:
         absent = {node.id for node in cluster.nodes if _why_absent(node)}
         settled = (service for service in _long_running(cluster) if service.health != "progressing")
         short = (service for service in settled if not service.converged or service.running < service.replicas)
-        return cls(absent, {service.name: _steady_tasks(service) for service in short})
+        faulty = {mirror.id for mirror in cluster.mirrors if mirror.has_fault and mirror.state != MirrorState.WHOLE}
+        return cls(absent, {service.name: _steady_tasks(service) for service in short}, faulty)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +124,13 @@ def _moved_tasks_run(situation: Situation) -> Iterator[str]:
         yield from _services_are_whole(situation)
 
 
+def _mirrors_are_whole(situation: Situation) -> Iterator[str]:
+    for mirror in situation.cluster.mirrors:
+        is_excused = mirror.has_fault and mirror.id in situation.baseline.faulty_mirrors
+        if mirror.state != MirrorState.WHOLE and not is_excused:
+            yield f"the mirror of {mirror.name} is {mirror.progress}: {mirror.message}"
+
+
 def _no_job_runs(situation: Situation) -> Iterator[str]:
     jobs = {service.name for service in situation.cluster.services if service.iteration}
     for task in situation.tasks:
@@ -151,8 +164,8 @@ def _long_running(cluster: ClusterState) -> Iterator[ServiceView]:
 IS_BACK: tuple[Check, ...] = (_own_node_is_ready, _clock_is_no_worse)
 """The conditions for giving a rebooted node its availability back."""
 
-IS_WHOLE: tuple[Check, ...] = (*IS_BACK, _nodes_are_ready, _services_are_whole, _dns_is_settled)
+IS_WHOLE: tuple[Check, ...] = (*IS_BACK, _nodes_are_ready, _services_are_whole, _mirrors_are_whole, _dns_is_settled)
 """The conditions for draining a node, and for calling its reboot finished."""
 
-MAY_REBOOT: tuple[Check, ...] = (_nodes_are_ready, _moved_tasks_run, _no_job_runs)
+MAY_REBOOT: tuple[Check, ...] = (_nodes_are_ready, _moved_tasks_run, _mirrors_are_whole, _no_job_runs)
 """The conditions for rebooting a node, once it is drained and the user's command has run there."""

@@ -18,6 +18,7 @@ from stackd.cli.commands.cluster.node_reboot.plan import (
     Step,
     Turn,
     baseline_for,
+    check_kernel,
     describe_turn,
     plan_turns,
     refusal,
@@ -61,8 +62,9 @@ def reboot(
     """Reboot servers through ssh, one at a time, with the leader last.
 
     Each node is drained, runs the command of --run, and reboots. It is then unlocked if autolock is on, and gets its earlier
-    availability back. The next one follows once all nodes and services are as whole as they were before. A node isn't drained
-    if no other could serve. No backup is restored in place of its data, however long it stays away.
+    availability back. The next one follows once all nodes, services and mirrors are as whole as they were before. A node isn't
+    drained if no other could serve. No backup is restored in place of its data, however long it stays away. A node with a copy
+    of a mirror isn't rebooted if its newest kernel lacks DRBD.
 
     The command stops at the first trouble. Run it again to continue: it resumes a half-done node, and skips those that it has
     finished in the last 12 hours, unless --run differs.
@@ -82,6 +84,8 @@ def reboot(
                 baseline = baseline_for(cluster, turns)
                 costs = {turn.node.id: Costs() for turn in turns}
                 for turn in turns:
+                    if turn.first_step <= Step.REBOOT and not command:  # a command may install or remove a kernel
+                        check_kernel(turn.node, hosts[turn.node.id].before, cluster.mirrors)
                     if turn.first_step <= Step.REBOOT:
                         costs[turn.node.id] = read_costs(daemon, cluster, baseline, turn.node.id)
         except (Refused, Unavailable) as error:
@@ -147,7 +151,9 @@ def _show_plan(
 
 
 def _names_of_broken(cluster: ClusterState, baseline: Baseline) -> list[str]:
-    return [*(node.hostname for node in cluster.nodes if node.id in baseline.absent_nodes), *sorted(baseline.short_services)]
+    nodes = (node.hostname for node in cluster.nodes if node.id in baseline.absent_nodes)
+    mirrors = (f"the mirror of {mirror.name}" for mirror in cluster.mirrors if mirror.id in baseline.faulty_mirrors)
+    return [*nodes, *sorted(baseline.short_services), *mirrors]
 
 
 def _report(turn: Turn, result: str, message: str, costs: Costs) -> None:

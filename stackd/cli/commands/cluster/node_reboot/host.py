@@ -24,8 +24,14 @@ PURPOSE = Purpose(command="stackd node reboot", code="node.reboot.server", param
 LOG = "/var/log/stackd-reboot.log"
 
 _BOOT_ID = "/proc/sys/kernel/random/boot_id"
-_FACTS_SCRIPT = f'echo "stackd:facts=$(cat {_BOOT_ID}) $(date +%s)"'
-_FACTS = re.compile(r"stackd:facts=(\S+) (\d+)")
+_FACTS_SCRIPT = rf"""
+kernel=$(ls /boot 2>/dev/null | sed -n 's/^vmlinuz-\([0-9]\)/\1/p' | sort -V | tail -n 1)
+grep -qs '^kernel/[^:]*/drbd\.ko' "/lib/modules/$kernel/modules.dep" "/lib/modules/$kernel/modules.builtin" && kernel=
+echo "stackd:facts=$(cat {_BOOT_ID}) $(date +%s) $kernel"
+"""
+"""It looks at the kernels itself, because the node's last report may be from before the user's command."""
+
+_FACTS = re.compile(r"stackd:facts=(\S+) (\d+) (\S*)")
 _END = "stackd:end="
 _SIGNALLED = 128
 
@@ -55,7 +61,7 @@ class Host:
         if found is None:  # as while a booting system admits only root
             message = f"cannot examine {self.server.destination}: {error_text(done)}"
             raise Unavailable(PURPOSE.code, message, hint=f"check that `ssh {self.server.destination} sh -c true` works")
-        return HostFacts(boot_id=found[1], clock_offset_seconds=int(found[2]) - time.time())
+        return HostFacts(boot_id=found[1], clock_offset_seconds=int(found[2]) - time.time(), kernel_without_drbd=found[3])
 
     def run_command(self, command: str, timeout: Duration) -> None:
         """Run the user's command as root, and show its output. Raises StackdError unless it succeeds in time."""

@@ -8,13 +8,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+from msgspec.structs import replace
+
 from stackd.api.control.plans import NodeLossView
-from stackd.api.views import NodeView
+from stackd.api.views import MirrorState, MirrorView, NodeView, kernel_hint
 from stackd.api.views.nodes import RebootView
 from stackd.base.errors import Refused
 from stackd.base.time import HOUR, SECOND, Instant
 from stackd.cli.commands.cluster.node_drain import tasks_needing_consent
-from stackd.cli.commands.cluster.node_reboot.checks import Baseline, ClusterState
+from stackd.cli.commands.cluster.node_reboot.checks import Baseline, ClusterState, HostFacts
 from stackd.engine.state.values import Availability, Role
 from stackd.engine.state.values.reboots import RebootStage
 
@@ -122,7 +124,19 @@ def baseline_for(cluster: ClusterState, turns: Sequence[Turn]) -> Baseline:
     absent = set(present.absent_nodes) - {turn.node.id for turn in turns if turn.first_step is not Step.DONE}
     absent -= {node.id for node in cluster.nodes if node.state == "unknown"}
     interrupted = next(filter(None, map(unfinished_reboot, cluster.nodes)), None)
-    return Baseline(absent, interrupted.short_services if interrupted else present.short_services)
+    half_done = {node.id for node in cluster.nodes if unfinished_reboot(node)}
+    unaffected = (mirror.id for mirror in cluster.mirrors if half_done.isdisjoint((mirror.primary_id, mirror.secondary_id)))
+    faulty_mirrors = set(present.faulty_mirrors).intersection(unaffected)
+    return Baseline(absent, interrupted.short_services if interrupted else present.short_services, faulty_mirrors)
+
+
+def check_kernel(node: NodeView, host: HostFacts, mirrors: Sequence[MirrorView]) -> None:
+    """Raise Refused if a node has a copy of a mirror, and would boot a kernel that can't use it."""
+    names = [mirror.name for mirror in mirrors if node.id in (mirror.primary_id, mirror.secondary_id)]
+    release = host.kernel_without_drbd
+    if names and release:
+        cause = f"its newest kernel, {release}, has no DRBD, which the mirror of {', '.join(names)} needs"
+        raise refusal(node.hostname, cause, kernel_hint(node.hostname, release))
 
 
 def should_drain(node: NodeView, nodes: Sequence[NodeView]) -> bool:
@@ -130,12 +144,19 @@ def should_drain(node: NodeView, nodes: Sequence[NodeView]) -> bool:
     return any(other.id != node.id and other.state == "ready" and other.availability != Availability.DRAIN for other in nodes)
 
 
+def with_whole_mirrors(loss: NodeLossView, mirrors: Sequence[MirrorView]) -> NodeLossView:
+    """Leave out the databases whose mirror is on its way to being whole. A turn waits for that, and then asks again."""
+    coming = (mirror for mirror in mirrors if mirror.state != MirrorState.WHOLE and not mirror.has_fault)
+    services = {service for mirror in coming for service in mirror.services}
+    return replace(loss, databases=tuple(task for task in loss.databases if task.rpartition(".")[0] not in services))
+
+
 def costs_of(node: NodeView, nodes: Sequence[NodeView], baseline: Baseline, loss: NodeLossView) -> Costs:
     """Return the costs of a reboot, given the forecast of the node's drain."""
     risks = [f"{task} stops with its data until {node.hostname} is back" for task in tasks_needing_consent(loss)]
     risks += _quorum_loss(node, nodes, baseline)
     notes = [f"{short.service} runs {short.running} of {short.wanted} tasks meanwhile" for short in loss.services]
-    notes += (*loss.left_behind, *loss.members)
+    notes += (*loss.left_behind, *loss.members, *loss.mirrors)
     return Costs(tuple(risks), tuple(notes), stops_services=bool(loss.services))
 
 

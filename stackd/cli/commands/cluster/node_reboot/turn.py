@@ -15,7 +15,9 @@ import click
 from stackd.api.cluster import RECORD_REBOOT, UNLOCK_KEY, RecordRebootRequest
 from stackd.api.control.plans import PLAN_NODE_LOSS, PlanNodeLossRequest
 from stackd.api.control.service import NODES, SERVICES, TASKS, ListRequest
+from stackd.api.control.volumes import VOLUMES
 from stackd.api.rpc.method import Empty
+from stackd.api.views import MirrorState
 from stackd.base.errors import Refused, StackdError, Unavailable
 from stackd.base.time import Duration
 from stackd.cli.commands.cluster.node_drain import drain_progress
@@ -36,10 +38,12 @@ from stackd.cli.commands.cluster.node_reboot.plan import (
     Costs,
     Step,
     Turn,
+    check_kernel,
     costs_of,
     digest_of,
     should_drain,
     unfinished_reboot,
+    with_whole_mirrors,
 )
 from stackd.cli.core.confirm import ask, will_ask
 from stackd.cli.core.invocation import Daemon, Invocation
@@ -75,13 +79,15 @@ class Run:
 
 
 def read_cluster(daemon: Daemon) -> ClusterState:
-    return ClusterState(daemon.call(NODES, Empty()).items, daemon.call(SERVICES, ListRequest()).items)
+    of_volumes = filter(None, (volume.mirror for volume in daemon.call(VOLUMES, Empty()).items))
+    mirrors = list(dict.fromkeys(mirror for mirror in of_volumes if mirror.state != MirrorState.ENDED))
+    return ClusterState(daemon.call(NODES, Empty()).items, daemon.call(SERVICES, ListRequest()).items, mirrors)
 
 
 def read_costs(daemon: Daemon, cluster: ClusterState, baseline: Baseline, node_id: str) -> Costs:
     loss = daemon.call(PLAN_NODE_LOSS, PlanNodeLossRequest(node=node_id, drain=True))
     (node,) = (node for node in cluster.nodes if node.id == node_id)
-    return costs_of(node, cluster.nodes, baseline, loss)
+    return costs_of(node, cluster.nodes, baseline, with_whole_mirrors(loss, cluster.mirrors))
 
 
 class TurnRunner:
@@ -166,7 +172,9 @@ class TurnRunner:
     def _reboot(self) -> None:
         self._await_checks(MAY_REBOOT)
         self._unlock_key = self._call(lambda daemon: daemon.call(UNLOCK_KEY, Empty()).key)  # soon there may be no quorum
-        boot_id = self._host.read_facts().boot_id
+        facts = self._host.read_facts()
+        check_kernel(self._node, facts, self._call(self._read_cluster).mirrors)
+        boot_id = facts.boot_id
         self._record(RebootStage.REBOOTING)
         self._announce("reboot")
         self._host.reboot()

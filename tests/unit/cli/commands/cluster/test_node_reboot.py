@@ -1,10 +1,13 @@
 """The plan of `stackd node reboot`, and the conditions that it waits for."""
 
+import subprocess
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
 from stackd.api.control.plans import NodeLossView, ShortfallView
-from stackd.api.views import rfc3339
+from stackd.api.views import MirrorView, rfc3339
 from stackd.api.views.nodes import RebootView
 from stackd.base.errors import Refused
 from stackd.base.time import HOUR, SECOND
@@ -18,15 +21,19 @@ from stackd.cli.commands.cluster.node_reboot.checks import (
     Situation,
     doubts,
 )
+from stackd.cli.commands.cluster.node_reboot.host import Host
 from stackd.cli.commands.cluster.node_reboot.plan import (
     Step,
     baseline_for,
+    check_kernel,
     costs_of,
     describe_turn,
     digest_of,
     plan_turns,
     should_drain,
+    with_whole_mirrors,
 )
+from tests.support.builders.sources import write
 from tests.support.fakes.control_service import a_node, a_service, a_task
 
 NOW = 1_800_000_000 * SECOND
@@ -139,10 +146,10 @@ def test_a_stopped_database_needs_consent_and_another_shortfall_is_only_shown():
     assert (costs.notes, costs.stops_services) == (("shop_web runs 2 of 3 tasks meanwhile",), True)
 
 
-def judge(checks, own=None, others=(), services=(), **fields):
+def judge(checks, own=None, others=(), services=(), mirrors=(), **fields):
     own = own or node("a")
     defaults = {"baseline": NOTHING_BROKEN, "tasks": (), "host": HOST, "host_before": HOST, "stops_services": False}
-    return doubts(checks, Situation(cluster=ClusterState([own, *others], services), node=own, **defaults | fields))
+    return doubts(checks, Situation(cluster=ClusterState([own, *others], services, mirrors), node=own, **defaults | fields))
 
 
 def test_a_node_is_back_only_once_it_has_reported_from_its_new_boot():
@@ -200,3 +207,67 @@ def test_the_next_node_waits_until_this_one_is_in_dns_again():
 def test_a_task_that_ran_only_between_two_crashes_is_not_waited_for():
     baseline = Baseline.of(ClusterState([], [service(1, replicas=1, failures=7)]))
     assert judge(IS_WHOLE, services=[service(0, replicas=1, failures=8)], baseline=baseline) == []
+
+
+def mirror(state, **fields):
+    given = {"volumes": ("shop_data",), "services": ("shop_db",), "primary_id": "a", "secondary_id": "b", "message": "why"}
+    return MirrorView(id="m", state=state, **given | fields)
+
+
+@pytest.mark.parametrize("checks", [IS_WHOLE, MAY_REBOOT])
+def test_every_mirror_must_be_whole(checks):
+    assert judge(checks, mirrors=[mirror("whole")]) == []
+    catching_up = mirror("catching-up", synced_percent=40, primary_id="c")
+    assert judge(checks, mirrors=[catching_up]) == ["the mirror of shop_data is catching up (40%): why"]
+
+
+def test_a_mirror_that_was_broken_before_is_awaited_only_once_it_can_recover():
+    broken = mirror("alone", has_fault=True)
+    baseline = baseline_for(ClusterState([node("a"), node("b")], (), [broken]), ())
+    assert judge(IS_WHOLE, mirrors=[broken], baseline=baseline) == []
+    assert judge(IS_WHOLE, mirrors=[mirror("catching-up")], baseline=baseline) != []
+
+
+def test_a_second_run_waits_for_the_mirror_that_the_first_has_left_alone():
+    broken = mirror("alone", has_fault=True)
+    baseline = baseline_for(ClusterState([node("a"), node("b", reboot=record("rebooting"))], (), [broken]), ())
+    assert judge(IS_WHOLE, mirrors=[broken], baseline=baseline) == ["the mirror of shop_data is alone: why"]
+
+
+def test_a_database_counts_as_stopped_only_if_its_mirror_will_not_be_whole():
+    loss = NodeLossView(node="a", services=(), databases=("shop_db.1", "wiki_db.1"))
+    assert with_whole_mirrors(loss, [mirror("catching-up")]).databases == ("wiki_db.1",)
+    assert with_whole_mirrors(loss, [mirror("alone", has_fault=True)]) == loss
+    assert with_whole_mirrors(loss, [mirror("whole")]) == loss  # its second copy is on a drained node
+
+
+def test_only_a_node_with_a_copy_needs_drbd_in_its_next_kernel():
+    upgraded = HostFacts(boot_id="old", clock_offset_seconds=0, kernel_without_drbd="6.8.0-9")
+    check_kernel(node("c"), upgraded, [mirror("whole")])
+    check_kernel(node("b"), HOST, [mirror("whole")])
+    with pytest.raises(Refused, match=r"its newest kernel, 6\.8\.0-9, has no DRBD, which the mirror of shop_data needs"):
+        check_kernel(node("b"), upgraded, [mirror("whole")])
+
+
+DRBD = "kernel/drivers/block/drbd/drbd.ko.xz: kernel/lib/lru_cache.ko.xz\n"
+
+
+@pytest.mark.parametrize(
+    ("modules", "lacking"),
+    [
+        ({}, ""),
+        ({"6.8.0-9": "", "6.8.0-10": DRBD}, ""),
+        ({"6.8.0-9": DRBD, "6.8.0-10": "kernel/fs/xfs/xfs.ko:\n"}, "6.8.0-10"),
+        ({"6.8.0-9": "updates/dkms/drbd.ko:\n"}, "6.8.0-9"),
+    ],
+)
+def test_the_facts_name_the_newest_kernel_if_it_lacks_drbd(tmp_path, modules, lacking):
+    for release, index in modules.items():
+        write(tmp_path, {f"boot/vmlinuz-{release}": "", f"lib/modules/{release}/modules.dep": index})
+
+    def run(*words, stdin):
+        script = stdin.replace(" /boot", f" {tmp_path}/boot").replace("/lib/modules", f"{tmp_path}/lib/modules")
+        return subprocess.run(words, input=script, capture_output=True, text=True, check=True)
+
+    host = SimpleNamespace(server=SimpleNamespace(ssh=SimpleNamespace(run=run)))
+    assert Host.read_facts(host).kernel_without_drbd == lacking
