@@ -3,13 +3,18 @@
 import pytest
 from msgspec.structs import replace
 
+from stackd.api.control.applications import ApplicationStatus
 from stackd.api.views import ACT, KNOW
 from stackd.base.time import MINUTE
+from stackd.cli.commands.sources.status import format_status
 from stackd.engine.admit.inputs import ReportClusterRestore
+from stackd.engine.state.limited_access import LimitedAccess
 from stackd.engine.state.values import Availability
 from stackd.engine.state.values.mirrors import Link
 from stackd.engine.state.values.nodes import MirrorSupport
 from stackd.engine.state.values.reboots import Reboot, RebootStage
+from stackd.engine.state.values.user_limits import StackLimit
+from stackd.manager.auth.scope_filter import filter_response
 from stackd.manager.core.faults import FaultLog
 from stackd.manager.notify.topics import topics_of
 from stackd.manager.views.contained import ContainedViews
@@ -216,3 +221,15 @@ def test_a_replaced_copy_is_offered_only_as_the_last_one_and_is_called_old():
     cluster.rounds(10)
     assert "--to host3" in shown(cluster).choices[0]
     assert "host2" not in shown(cluster).choices[0]
+
+
+def test_status_prints_a_table_of_the_mirrors_that_the_user_may_see():
+    cluster = a_mirrored_shop()
+    status = status_view(cluster.view, leader="", version="", looks={})
+
+    def seen_by(stack):
+        visible = filter_response(LimitedAccess(cluster.view, StackLimit(stacks=(stack,))), status)
+        return " ".join(format_status(ApplicationStatus(status=visible, applications=()), cluster.now).split())
+
+    assert "MIRROR STATE PRIMARY SECOND COPY USED MESSAGE shop_data whole host1 host2 0% of 1GiB" in seen_by("shop")
+    assert "shop_data" not in seen_by("blog")
