@@ -71,7 +71,7 @@ class Postgres:
     open_session = PostgresSession
 
     def build_image(self):
-        initdb = _script("usr/local/bin/initdb", f'#!/bin/sh\nexec {POSTGRES}/initdb --data-checksums --no-locale "$@"\n')
+        initdb = _script("usr/local/bin/initdb", f'#!/bin/sh\nexec {POSTGRES}/initdb --data-checksums --wal-segsize=1 "$@"\n')
         access = entry("etc/hba.conf", b"local all all trust\nhost all,replication all all trust\n")
         return postgres_image(f"{self.name}:trial", layer(initdb, access))
 
