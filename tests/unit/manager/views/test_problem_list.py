@@ -142,7 +142,7 @@ def test_hint_for_a_lost_manager_demotes_it_first() -> None:
     cluster = ToyCluster(nodes=2)
     cluster.crash(2)
     cluster.put(msgspec.structs.replace(cluster.view.node_statuses.get("node2"), manager=ManagerStatus(reachable=False)))
-    assert status_of(cluster).problems[0].other_steps[0].endswith("`stackd node demote host2`, then `stackd node rm host2`")
+    assert status_of(cluster).problems[0].next.endswith("`stackd node demote host2`, then `stackd node rm host2`")
 
 
 def test_connected_node_that_cannot_run_tasks_is_called_unhealthy() -> None:
