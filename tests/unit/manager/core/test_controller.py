@@ -29,6 +29,7 @@ class SingleMember(MemoryConsensus):
     """In-memory consensus with the membership calls that the controllers use."""
 
     log_end = 0
+    epoch = 0
     known_leader = "node1"
 
     async def members(self) -> tuple[Member, ...]:
