@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from stackd.base.errors import StackdError
 from stackd.base.formatting import format_exact_size
 from stackd.spec.extension.kinds import Kind
 from stackd.spec.syntax import shorthand
@@ -25,21 +24,13 @@ def is_mirror_size(size: int) -> bool:
     return SMALLEST_MIRROR <= size <= LARGEST_MIRROR and not size % MIB
 
 
-def mirror_size(text: str) -> int:
-    """Parse a mirror's size, and round it up to whole mebibytes."""
-    size = shorthand.byte_size(text)
+def _read(value: Value) -> int:
+    """Read a mirror's size, and round it up to whole mebibytes."""
+    size = number_or_text(value, shorthand.byte_size, SMALLEST_MIRROR)
     if not SMALLEST_MIRROR <= size <= LARGEST_MIRROR:
-        message = f'{SIZE_RULE}, not "{text}"'
-        raise StackdError("spec.size.bad", message, hint="give the room that the volumes need, with a unit, such as 20GiB")
+        message = f"{value.name()}: {SIZE_RULE}, not {format_exact_size(size)}"
+        value.meaning_error("spec.size.bad", message, "give the room that the volumes need, with a unit, such as 20GiB")
     return -(-size // MIB) * MIB
 
 
-def _read(value: Value) -> int:
-    return number_or_text(value, mirror_size, 0)
-
-
-MIRROR_SIZE = Kind(
-    _read,
-    {"anyOf": [{"type": "integer", "minimum": SMALLEST_MIRROR, "maximum": LARGEST_MIRROR}, {"type": "string"}]},
-    render=format_exact_size,
-)
+MIRROR_SIZE = Kind(_read, {"anyOf": [{"$ref": "#/definitions/size"}]}, render=format_exact_size)
