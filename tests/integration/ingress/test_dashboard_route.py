@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from contextlib import closing
 
 import pytest
 from msgspec.structs import replace
@@ -49,7 +50,9 @@ def test_neither_a_wildcard_nor_a_certificate_of_a_stack_shadows_the_dashboard(t
         return Response(200, f"daemon over {request.head.headers['x-forwarded-proto']}".encode())
 
     async def main():
-        DaemonSocket(tmp_path, DASHBOARD_SOCKET, answer, Limits()).open()
-        await asyncio.to_thread(visit)
+        # Without a reference, the garbage collector may end the task that serves the socket.
+        with closing(DaemonSocket(tmp_path, DASHBOARD_SOCKET, answer, Limits())) as endpoint:
+            endpoint.open()
+            await asyncio.to_thread(visit)
 
     asyncio.run(main())
