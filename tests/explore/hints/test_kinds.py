@@ -24,7 +24,7 @@ FOLLOWED_ELSEWHERE = {
 }
 
 WITHOUT_STORY = {
-    "it takes several nodes": {"duplicate-node", "network", "old-version", "restore", "split-files", "unreachable"},
+    "it takes several nodes": {"duplicate-node", "mirror", "network", "old-version", "restore", "split-files", "unreachable"},
     "it takes a bug, a wrong clock or several teams": {"backup-writers", "fault", "frozen", "schedule-late", "user"},
     "it takes a manager that has lost its time zone data": {"schedule"},
 }
