@@ -8,6 +8,7 @@ from typing import Any
 from stackd.api.views import CanaryView, OutcomeView, PortView, RefusalView, RolloutView, ServiceView, rfc3339
 from stackd.base.ids import SpecDigest
 from stackd.base.time import Instant
+from stackd.engine.outcome.mirror_moves import describe_awaited_move
 from stackd.engine.outcome.service_outcomes import outcome_of
 from stackd.engine.schedule.stuck_tasks import find_stuck_task
 from stackd.engine.slots.health import PROGRESSING, service_condition
@@ -67,7 +68,7 @@ def service_view(
         updated=sum(task.spec == service.spec and not task.is_canary for task in running),
         converged=is_converged(view, service, trouble),
         health=health,
-        message=message or describe_outdated_nodes(view, service),
+        message=message or describe_outdated_nodes(view, service) or describe_awaited_move(view, service),
         ports=tuple(_ports(view, row.spec, running)) if row else (),
         version=service.version,
         spec_version=service.submitted.spec_version,

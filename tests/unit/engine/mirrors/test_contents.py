@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from stackd.base.time import MINUTE
 from stackd.engine.admit.inputs import RemoveStack, StartOneOff, UpdateCluster
+from stackd.engine.state.model.outcomes import OutcomeState
 from stackd.engine.state.services.task_waits import MIRROR_BUSY, MIRROR_UNAVAILABLE
 from stackd.engine.state.values.mirrors import IncomingVolume, MirrorPhase
 from stackd.engine.state.values.nodes import MirrorSupport
@@ -109,6 +110,40 @@ def test_a_service_runs_on_while_its_data_cannot_be_copied_in():
     cluster.settle()
     del cluster.drbd.errors["node2"]
     cluster.until_whole()
+
+
+def outcome(cluster):
+    return cluster.view.outcomes.get(cluster.view.service_named("shop_web").id)
+
+
+def test_adding_the_key_converges_only_after_the_stop():
+    cluster = a_plain_database()
+    (task,) = cluster.live()
+    cluster.run(mounting("data"), mirrored())
+    cluster.until(lambda: outcome(cluster).state is OutcomeState.CONVERGED)
+    assert cluster.mirror().volumes == ("data",)
+    assert task not in cluster.live()
+    assert cluster.serving_nodes() == ["node2"]
+
+
+def test_removing_the_key_converges_only_after_the_stop():
+    cluster = a_mirrored_database()
+    (task,) = cluster.live()
+    cluster.run(mounting("data"), settings(), ignored_keys=CONSENT)
+    cluster.until(lambda: outcome(cluster).state is OutcomeState.CONVERGED)
+    assert cluster.view.mirror_of("data") is None
+    assert task not in cluster.live()
+
+
+def test_data_that_does_not_fit_fails_only_the_change_that_adds_the_key():
+    cluster = a_plain_database()
+    cluster.drbd.errors["node2"] = "volume data needs 3 GiB"
+    cluster.run(mounting("data"), mirrored())
+    cluster.rounds(20, MINUTE)
+    assert outcome(cluster).cause.detail == "cannot move its volumes into the mirror of data on host2: volume data needs 3 GiB"
+    cluster.run(mounting("data", image="v2"), mirrored())
+    cluster.rounds(20, MINUTE)
+    assert outcome(cluster).state is OutcomeState.CONVERGED
 
 
 def test_a_service_stops_for_the_copy_only_once_its_data_is_known_to_fit():
