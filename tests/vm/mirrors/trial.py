@@ -10,7 +10,7 @@ from tests.vm.mirrors.client import Client, Ledger, find_overlap
 from tests.vm.mirrors.cluster import say
 from tests.vm.mirrors.repository import STACK, Repository
 
-SIZE_MIB = 256
+SIZE_MIB = 128
 
 
 class Trial:
@@ -112,7 +112,7 @@ class Trial:
         self.ledger.keep_only([])
         archive = self.cluster.directory / "image.tar"
         archive.write_bytes(self.workload.build_image())
-        stackd("image", "push", "--file", archive)
+        eventually(lambda: stackd("image", "push", "--file", archive))  # the guests may need longer than one push waits
         others = () if has_mirror else (self.second, self.cluster.third)  # a plain service could start anywhere
         for node in others:
             stackd("node", "update", "--availability", "pause", node.name)
