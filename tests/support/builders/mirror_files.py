@@ -12,6 +12,7 @@ from stackd.manager.deploy.compose_keys import apply_compose_keys
 from stackd.manager.deploy.hazard_gate import stops
 from stackd.manager.deploy.plan import PlanOptions, make_plan
 from stackd.manager.deploy.staging import prepare
+from stackd.manager.sources.deciding.stack_drafts import StackDrafts
 from stackd.security.keys import KEY_BYTES, RootKey
 from tests.support.builders.engine import TEST_USER
 from tests.support.builders.mirrors import MirrorCluster
@@ -45,6 +46,14 @@ class FileCluster(MirrorCluster):
     def stops(self, text):
         prepared, command = self._prepare(text)
         return stops(self.view, prepared, command.ignored_keys, {}, {})
+
+    def stops_of_commit(self, text):
+        """Return the stops as a source finds them, which judges only the stacks that it takes for changed."""
+        spec = load(text).spec
+        prepared = {spec.name: self._prepare(text)[0]}
+        options = {"keeps_images": True, "is_held": lambda _: False, "unchanged": {}, "file_hazards": {}}
+        drafts = StackDrafts(self.view, "main", [spec], prepared, **options)
+        return stops(self.view, drafts.gated, drafts.ignored, {}, {})
 
     def codes(self, text):
         return [violation.code for violation in self.stops(text)]

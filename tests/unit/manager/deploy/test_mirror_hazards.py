@@ -176,6 +176,16 @@ def test_removing_the_key_needs_the_line_that_the_hint_gives():
     assert cluster.codes(shop()) == []
 
 
+def test_a_commit_that_returns_to_the_definition_before_the_key_needs_that_line_too():
+    cluster = FileCluster()
+    cluster.apply(shop())
+    cluster.settle()
+    cluster.apply(shop("1GiB"))
+    cluster.until_whole("shop_data")
+    assert [violation.code for violation in cluster.stops_of_commit(shop())] == ["mirror.removed"]
+    assert cluster.stops_of_commit(shop("1GiB")) == []
+
+
 def test_removing_the_service_asks_nothing_about_its_mirror():
     other = json.dumps({"name": "shop", "services": {"web": {"image": "web:1"}}})
     assert a_mirrored_shop().codes(other) == []
