@@ -162,6 +162,9 @@ def run(nodes, minutes, rounds, directory):
         print(*(describe_pressure(node.guest) for node in nodes), sep="\n", flush=True)
         assert pause < HANG_SECONDS, "the writes have hung"
         switch(primary, second)
+    for node in nodes:
+        stalls = node.run("awk '/^allocstall/ { sum += $2 } END { print sum }' /proc/vmstat")
+        assert int(stalls), f"no allocation on {node.guest.name} had to wait for memory, so the run shows nothing"
     print(f"no hang in {minutes} minutes; all {confirmed} confirmed commits are there")
 
 
