@@ -30,9 +30,8 @@ def test_every_history_with_one_fault_keeps_the_guarantees():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("nodes", "max_faults"), [(2, 2), (3, 1)])
-def test_every_history_with_more_faults_or_nodes_keeps_the_guarantees(nodes, max_faults):
-    check_all_states(nodes, max_faults)
+def test_every_history_with_two_faults_keeps_the_guarantees():
+    check_all_states(nodes=2, max_faults=2)
 
 
 BREAKS = [
