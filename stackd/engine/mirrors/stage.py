@@ -116,5 +116,7 @@ def _mark_tasks(draft: Draft, dirty: Dirty) -> None:
         for mirror in filter(None, (draft.former(Mirror, key), draft.mirrors.get(key))):
             for task in tasks_on_primary(draft, mirror) if not mirror.is_retired else ():
                 dirty.mark_slot(task.service_id, slot_key(task))
+            if mirror.incoming or mirror.outgoing:  # the result of a service waits for that, even if it has no task
+                dirty.mark(service.id for service in members_of(draft, mirror))
     if changed:
         dirty.mark_waiting(task.service_id for task in draft.waiting_tasks())
