@@ -8,10 +8,18 @@ from stackd.api.transport import mtls
 from stackd.cli.main import main
 
 # The manager that isn't emulated wins an election if it can, since a leader has the most work.
-_ELECTION_SECONDS = 4.0 if socket.gethostname() == "node3" else 8.0
+_ELECTION_SECONDS = 8.0 if socket.gethostname() == "node3" else 16.0
 _LONGER_TIMES = {
+    # At their usual rate, these periodic checks alone keep an emulated CPU busy. The first precedes the modules that copy it.
+    "stackd.net.probes.tracker": {"ROUND_SECONDS": 20.0},
+    "stackd.net.overlay.reconciler": {"CHECK_INTERVAL_SECONDS": 20.0},
+    "stackd.net.routing_mesh.reconciler": {"CHECK_INTERVAL_SECONDS": 20.0},
+    "stackd.agent.host_monitor": {"CHECK_INTERVAL_SECONDS": 30.0},
+    "stackd.agent.disk_keeper": {"POLL_SECONDS": 30.0},
+    "stackd.agent.node_describer": {"HEALTHY_PROBE_SECONDS": 15.0},
+    "stackd.manager.usage.monitor": {"INTERVAL_SECONDS": 120},
     "stackd.raft.settings:DEFAULT_SETTINGS": {
-        "heartbeat_seconds": 1.0,
+        "heartbeat_seconds": 2.0,
         "election_min_seconds": _ELECTION_SECONDS,
         "election_max_seconds": 2 * _ELECTION_SECONDS,
         "hung_loop_seconds": 60.0,
