@@ -197,9 +197,7 @@ def failure_action_yields(view: View, service: Service) -> bool:
     data = ServiceData.of(view, service, spec).exclusive
     rolls_back = service.settings.update.failure_action is FailureAction.ROLLBACK
     is_default = rolls_back and gives_way_to_data(service.settings, spec, UnlessData.FAILURE_ACTION)
-    # A file for Swarm counts on a new volume for each task, but its old database server would get converted files.
-    risks_database = rolls_back and not spec.lifecycle and data.anonymous.has_database_directory(spec)
-    yields_to_data = is_default or risks_database or UnlessData.FAILURE_ACTION in service.settings.unless_data
+    yields_to_data = is_default or UnlessData.FAILURE_ACTION in service.settings.unless_data
     if yields_to_data and data.anonymous:
         return True
     if service.previous is None or service.settings.update.failure_action is not FailureAction.ROLLBACK:

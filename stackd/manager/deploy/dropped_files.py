@@ -10,14 +10,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from stackd.engine.slots.slots import spec_of
 from stackd.engine.state.model import Service
 from stackd.engine.state.rollbacks import is_restored
 from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.values.layers import DataFolder
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.given_up_data import adds_second_replica, given_up_folders, needed_data
-from stackd.engine.state.volumes.outside_data import describe_folders
-from stackd.manager.views.hazards.data_choices import commands_to_keep, ways_to_keep
+from stackd.engine.state.volumes.outside_data import added_storage, describe_folders
+from stackd.manager.views.hazards.data_choices import commands_to_keep, ways_to_keep, ways_to_name_database
 from stackd.spec.hazards import Hazard
 from stackd.spec.stack import ServiceSettings, TaskSpec
 
@@ -87,7 +88,12 @@ def _effect(step: Step) -> str:
     return "this release would drop" if step.key else "this update would drop"
 
 
-def _choices(view: View, step: Step, folder: DataFolder, *, is_separate: bool) -> tuple[str, str]:
-    if not step.key:
-        return commands_to_keep(step.service, folder, is_from_source=bool(source_of(view, step.service.stack)))
-    return ways_to_keep(step.service, folder, step.settings.disposable_paths, is_separate=is_separate)
+def _choices(view: View, step: Step, folder: DataFolder, *, is_separate: bool) -> tuple[str, ...]:
+    if step.key:
+        ways = ways_to_keep(step.service, folder, step.settings.disposable_paths, is_separate=is_separate)
+    else:
+        ways = commands_to_keep(step.service, folder, is_from_source=bool(source_of(view, step.service.stack)))
+    if is_separate:
+        return ways
+    earlier_targets = {mount.target for mount in spec_of(view, step.service.spec).container.mounts}
+    return (*ways, *ways_to_name_database(folder, added_storage(step.spec, earlier_targets), in_file=bool(step.key)))

@@ -5,7 +5,6 @@ Nodes report them in `TaskStatus.outside_data`, and `slots.volumes.container_rec
 
 from __future__ import annotations
 
-import posixpath
 from collections.abc import Container, Iterable
 from typing import NamedTuple
 
@@ -28,8 +27,6 @@ from stackd.spec.volumes.mount_targets import LOG_AND_CACHE_TARGETS, holds_datab
 NEW_FOLDER = "/srv/data"
 """The place that hints propose for data that lies among the program's files."""
 
-_DATABASE_FOLDERS = frozenset({"data", "database", "db", "sqlite"})
-
 _STORAGE = LASTING_VOLUMES | {MountKind.DATA_FOLDER}
 
 
@@ -47,19 +44,26 @@ def mount_for(folder: DataFolder, spec: TaskSpec, earlier_targets: Container[str
     """Return the mount of `spec` that keeps a folder's data. `earlier_targets` are the mounts of the task that wrote the data.
 
     A volume over the program's own folder would hide later releases, so a database there goes to a volume that is new.
-    It must be meant for the database: the program wouldn't look for it in one that was added for exports.
+    The file must say that it is meant for the database. A name such as /data doesn't: it may have been added for exports.
     """
     mounts = [mount for mount in spec.container.mounts if writes_to(mount, _STORAGE)]
     if covering := [mount for mount in mounts if is_in_any(folder.path, [mount.target])]:
         return max(covering, key=lambda mount: len(mount.target))
     if not folder.has_program or folder.has_uploads:
         return None
-    added = [mount for mount in mounts if mount.target not in earlier_targets and mount.target not in LOG_AND_CACHE_TARGETS]
-    for mount in added:
+    for mount in added_storage(spec, earlier_targets):
         if mount.target == NEW_FOLDER or holds_database(spec.container, mount.target):
             return mount
-    named_for_data = [mount for mount in added if posixpath.basename(mount.target) in _DATABASE_FOLDERS]
-    return named_for_data[0] if len(named_for_data) == 1 else None
+    return None
+
+
+def added_storage(spec: TaskSpec, earlier_targets: Container[str]) -> list[Mount]:
+    """Return the new mounts of `spec` that could take a database."""
+    return [
+        mount
+        for mount in spec.container.mounts
+        if writes_to(mount, _STORAGE) and mount.target not in earlier_targets and mount.target not in LOG_AND_CACHE_TARGETS
+    ]
 
 
 def containers_with_data(view: View, service: Service) -> list[ContainerData]:

@@ -1,4 +1,4 @@
-"""The two answers to the question about data in a container: a volume, or `disposable`. Each can be pasted. Pure."""
+"""The answers to the question about data in a container: a volume, or `disposable`. Each can be pasted. Pure."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ import json
 import posixpath
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from stackd.engine.state.model import Service
 from stackd.engine.state.values.layers import DataFolder
 from stackd.engine.state.volumes.outside_data import NEW_FOLDER
+from stackd.spec.stack import Mount
+from stackd.spec.volumes.mount_targets import is_database_file
 
 
 def ways_to_keep(
@@ -48,6 +50,17 @@ def commands_to_keep(service: Service, folder: DataFolder, *, is_from_source: bo
     return f"{keep}, and stackd copies it into the volume", f"if it may be lost, first run `{update} {options}`"
 
 
+def ways_to_name_database(folder: DataFolder, added: Iterable[Mount], *, in_file: bool) -> Iterator[str]:
+    """Yield an answer for each volume that the change adds, in case the program has moved its database there."""
+    if not _is_beside_code(folder) or not is_database_file(folder.database):
+        return
+    for mount in added:
+        path = posixpath.join(mount.target, posixpath.basename(folder.database))
+        variable = f"DATABASE_FILE={path}"
+        addition = f"environment: [{in_yaml(variable)}]" if in_file else f"--env-add {shlex.quote(variable)}"
+        yield f"if the program now opens {path}, name that path in any variable, as with `{addition}`"
+
+
 def _disposable_paths(folder: DataFolder) -> tuple[str, ...]:
     """Return the narrowest paths that cover a folder's data. A wider one would also give up what is written there later."""
     if folder.database and not folder.has_uploads:
@@ -77,6 +90,6 @@ def _program_change(folder: DataFolder) -> str:
 
 def in_yaml(text: str) -> str:
     """Return a string as an item of a flow sequence in a stack file."""
-    if re.fullmatch(r"[\w./:-]+", text):
+    if re.fullmatch(r"[\w./:=-]+", text):
         return text
     return json.dumps(text.replace("$", "$$"), ensure_ascii=False)

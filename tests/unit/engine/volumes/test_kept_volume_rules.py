@@ -58,16 +58,22 @@ class Replica(DataCluster):
         ("/www", WRITTEN, True),
         ("/www", DEFAULTS, False),
         ("/www", replace(WRITTEN, unless_data=tuple(UnlessData)), False),
-        (POSTGRES, WRITTEN, False),
+        (POSTGRES, DEFAULTS, False),
         ("", DEFAULTS, True),
     ],
 )
-def test_written_order_and_failure_action_win_except_in_the_directory_of_a_database(target, settings, holds):
+def test_written_order_and_failure_action_win_over_a_kept_volume(target, settings, holds):
     replica = Replica(target, settings)
     assert (replica.starts_first(), replica.rolls_back()) == (holds, holds)
 
 
+def test_written_failure_action_wins_for_a_database_as_it_does_in_a_named_volume():
+    assert Replica(POSTGRES, WRITTEN).rolls_back()
+    assert Replica("", WRITTEN, mounts=(NAMED,)).rolls_back()
+
+
 def test_two_servers_never_share_a_database_or_a_named_volume():
+    assert not Replica(POSTGRES, WRITTEN).starts_first()
     assert not Replica(POSTGRES, WRITTEN, **COMPOSE).starts_first()
     assert not Replica("", WRITTEN, mounts=(NAMED,)).starts_first()
 

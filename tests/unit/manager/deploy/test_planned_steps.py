@@ -258,7 +258,7 @@ def test_release_of_a_service_asks_about_the_one_that_shares_its_network():
     ("target", "more", "is_asked"),
     [
         ("/srv/data", "", False),
-        ("/data", "", False),
+        ("/data", "", True),
         ("/var/shop", "environment: {DATABASE: /var/shop/shop.db}", False),
         ("/exports", "", True),
         ("/app/logs", "", True),
@@ -267,6 +267,16 @@ def test_release_of_a_service_asks_about_the_one_that_shares_its_network():
 def test_database_beside_the_code_needs_a_volume_that_is_meant_for_it(target, more, is_asked):
     async def story(manager):
         assert bool(await apply(manager, with_volume(target, more))) is is_asked
+
+    with_data(story, BESIDE_CODE)
+
+
+@pytest.mark.parametrize("target", ["/data", "/app/db"])
+def test_variable_from_the_hint_makes_an_added_volume_the_place_of_the_database(target):
+    async def story(manager):
+        question = await apply(manager, with_volume(target))
+        (line,) = re.findall("`([^`]+)`", question.hint.split("; or ")[2])
+        assert await apply(manager, with_volume(target, line)) is None
 
     with_data(story, BESIDE_CODE)
 
