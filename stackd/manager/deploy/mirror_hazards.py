@@ -17,7 +17,6 @@ from stackd.engine.schedule.mirror_nodes import CopyObstacle, ObstacleKind, copi
 from stackd.engine.slots.slots import is_live
 from stackd.engine.slots.volumes.locations import why_unavailable
 from stackd.engine.state.mirrors.members import describe_mirror, members_of, services_mounting
-from stackd.engine.state.model.manifest import StackManifest
 from stackd.engine.state.model.mirrors import Mirror
 from stackd.engine.state.values import Availability, Role, StackKeys
 from stackd.engine.state.view import View
@@ -81,13 +80,6 @@ def mirror_hazards(view: View, definitions: Sequence[Definition], notes: Iterabl
         elif not _is_still_asked_for(view, mirror, groups, changed):
             hazards[group.stack] += _of_removal(view, group, mirror, consenting)
     return hazards
-
-
-def changes_mirrors(view: View, manifest: StackManifest) -> bool:
-    """Return True if a stack's definition asks for other mirrors than its services do now."""
-    wanted = {scoped(manifest.name, service.name): service.settings.mirror_bytes for service in manifest.services}
-    present = {service.name: service.submitted.settings.mirror_bytes for service in view.services_of_stack(manifest.name)}
-    return any(size_bytes != present.get(name, 0) for name, size_bytes in wanted.items())
 
 
 def _groups_of(definition: Definition) -> list[_Group]:
