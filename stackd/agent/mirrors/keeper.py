@@ -84,10 +84,10 @@ class CopyKeeper:
         if self._report is None:
             return None
         contents = self._files.contents(self.name)
-        error = self._attempts.error or self._report.error or contents.error
         return replace(
             self._report,
-            error=error,
+            error=self._attempts.error or self._report.error,
+            volume_error=contents.error,
             volumes=contents.volumes,
             moved_out=contents.moved_out,
             is_measuring=contents.is_measuring,

@@ -110,7 +110,7 @@ def _must_finish_leaving(mirror: Mirror) -> bool:
     If that could be called off and begun again, the report of the first move might pass for the second, and lose later writes.
     """
     report = mirror.answer_of(mirror.order.primary)
-    has_failed = report is not None and bool(report.error) and not set(mirror.outgoing) <= set(report.moved_out)
+    has_failed = report is not None and bool(report.volume_error) and not set(mirror.outgoing) <= set(report.moved_out)
     return bool(mirror.outgoing) and not has_failed
 
 

@@ -41,7 +41,7 @@ def _moving_mirror(view: View, service: Service) -> Mirror | None:
 
 def _error_of(mirror: Mirror) -> str:
     report = mirror.report_of(mirror.order.primary)
-    return report.error if report is not None else ""
+    return report.move_error if report is not None else ""
 
 
 def _describe_direction(view: View, mirror: Mirror) -> str:

@@ -86,6 +86,6 @@ def _wait_for_mirror(view: View, mirror: Mirror, needed: list[str]) -> MirrorWai
     if not new:
         return None
     report = mirror.answer_of(mirror.order.primary)
-    if report is not None and report.error:
-        return MirrorWait(f"cannot create volume {new[0]} in {subject} on {primary}: {report.error}", is_stuck=True)
+    if report is not None and report.move_error:
+        return MirrorWait(f"cannot create volume {new[0]} in {subject} on {primary}: {report.move_error}", is_stuck=True)
     return MirrorWait(f"volume {new[0]} is being created in its mirror")

@@ -49,8 +49,8 @@ def _describe_progress(view: View, mirror: Mirror, node: str) -> str:
     if (wait := describe_wait(view, mirror)) is not None:
         return wait.message
     reports = list(filter(None, map(mirror.answer_of, mirror.nodes)))
-    if failed := next((report for report in reports if report.error), None):
-        return f"{node_name(view, failed.node_id)}: {failed.error}"
+    if failed := next((report for report in reports if report.any_error), None):
+        return f"{node_name(view, failed.node_id)}: {failed.any_error}"
     if mirror.is_whole and mirror.order.secondary == mirror.moves_to:
         return f"waiting until {node} can run the services"
     return f"making the second copy on {node}: {max((report.synced_percent for report in reports), default=0)}%"

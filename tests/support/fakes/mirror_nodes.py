@@ -70,13 +70,15 @@ class MirrorNodes:
     """All mirrors of some nodes.
 
     `is_used(node_id, volume)` says whether a task has a volume, and `kill_users(node_id, mirror)` ends those of a mirror.
-    `errors` has the message with which a node refuses to copy volumes, and `full` the nodes that can reserve no more space.
+    `errors` has the message with which a node refuses to copy volumes, and `link_errors` one about its link, which stops
+    no copying. `full` has the nodes that can reserve no more space.
     """
 
     def __init__(self, nodes, is_used, kill_users):
         self.nodes = list(nodes)
         self.mirrors = {}
         self.errors = {}
+        self.link_errors = {}
         self.measuring = set()
         """The nodes that don't know yet whether the volumes fit."""
         self.full = set()
@@ -155,7 +157,8 @@ class MirrorNodes:
             node_id=node_id,
             order=own.order,
             copy=copy,
-            error=self.errors.get(node_id, ""),
+            error=self.link_errors.get(node_id, ""),
+            volume_error=self.errors.get(node_id, ""),
             volumes=tuple(sorted(mirror.inside)) if copy.is_serving else (),
             moved_out=own.moved_out if copy.is_serving else (),
             is_measuring=node_id in self.measuring,

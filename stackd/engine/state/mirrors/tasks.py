@@ -57,7 +57,7 @@ def volumes_being_copied(mirror: Mirror) -> tuple[str, ...]:
     A node that can't, as for lack of room, reports an error. The tasks then go on with the data where it is.
     """
     report = mirror.report_of(mirror.order.primary)
-    if mirror.is_disputed or report is None or report.error or report.order.phase is MirrorPhase.CREATING:
+    if mirror.is_disputed or report is None or report.move_error or report.order.phase is MirrorPhase.CREATING:
         return ()
     arriving = (volume.name for volume in mirror.incoming if volume.source == mirror.order.primary)
     return (*arriving, *mirror.outgoing)

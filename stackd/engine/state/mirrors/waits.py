@@ -73,8 +73,9 @@ def describe_wait(view: View, mirror: Mirror) -> MirrorWait | None:
     if order.phase is MirrorPhase.HANDING_OVER or mirror.is_switching:
         return MirrorWait(f"{subject} is switching over from {primary} to {node_argument(view, order.secondary)}")
     report = mirror.answer_of(order.primary)
-    if report is not None and report.error and not report.copy.is_serving:
-        return MirrorWait(f"{subject} doesn't work on {primary}: {report.error}", _ways_out(view, mirror, []), is_stuck=True)
+    if report is not None and report.any_error and not report.copy.is_serving:
+        message = f"{subject} doesn't work on {primary}: {report.any_error}"
+        return MirrorWait(message, _ways_out(view, mirror, []), is_stuck=True)
     if order.phase is MirrorPhase.CREATING:
         return MirrorWait(f"{subject} is being created on {primary}")
     if report is not None and report.copy.disk in (Disk.ABSENT, Disk.INCONSISTENT) and not mirror.is_whole:

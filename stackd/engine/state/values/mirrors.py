@@ -127,6 +127,17 @@ class MirrorReport(Record):
     """With `number`, a part of the assignment that came with `order`, from which the leader can re-create a lost record."""
     is_measuring: bool = False
     """The node has yet to find out whether the incoming or outgoing volumes fit, so their tasks needn't stop."""
+    volume_error: str = ""
+    """The reason why the node can't mount or move the volumes in the mirror's filesystem, or ""."""
+
+    @property
+    def any_error(self) -> str:
+        return self.error or self.volume_error
+
+    @property
+    def move_error(self) -> str:
+        """Return why a primary can't move volumes. Trouble with the link to the other copy is no obstacle."""
+        return self.volume_error if self.copy.is_serving else self.any_error
 
 
 class IncomingVolume(Record):

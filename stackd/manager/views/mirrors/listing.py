@@ -127,8 +127,8 @@ def _of_moving_volumes(view: View, mirror: Mirror) -> _Condition | None:
         return None
     direction = "out of" if mirror.outgoing else "into"
     report = mirror.report_of(mirror.order.primary)
-    if report is not None and report.error:
-        message = f"{primary} cannot move {names} {direction} the mirror: {report.error}"
+    if report is not None and report.move_error:
+        message = f"{primary} cannot move {names} {direction} the mirror: {report.move_error}"
         return _Condition(MirrorState.WAITING, message, (f"remove the cause on {primary}; it tries again",), has_fault=True)
     for volume in mirror.incoming:
         if volume.source not in ("", mirror.order.primary) and not mirror.is_switching:
@@ -145,9 +145,9 @@ def _of_whole_mirror(view: View, mirror: Mirror) -> _Condition:
         message = f"the copies were last seen connected, but {node_argument(view, secondary)} is down, and can't take over"
         return _Condition(MirrorState.WAITING, message, (_bring_back(view, secondary),), has_fault=True)
     for report in filter(None, map(mirror.report_of, mirror.nodes)):
-        if report.error:
+        if report.any_error:
             node = node_argument(view, report.node_id)
-            return _Condition(MirrorState.WHOLE, f"{node} reports: {report.error}", (_examine(node),), has_fault=True)
+            return _Condition(MirrorState.WHOLE, f"{node} reports: {report.any_error}", (_examine(node),), has_fault=True)
     if mirror.size_bytes > mirror.order.size_bytes:
         return _Condition(MirrorState.WHOLE, f"its nodes are reserving {format_binary_size(mirror.size_bytes)}")
     return _Condition(MirrorState.WHOLE)
@@ -163,8 +163,8 @@ def _of_single_copy(view: View, mirror: Mirror) -> _Condition:
         return fault
     secondary = node_argument(view, order.secondary)
     own = mirror.answer_of(order.primary)
-    if own is not None and own.error:
-        return _Condition(MirrorState.ALONE, f"{primary} reports: {own.error}", (_examine(primary),), has_fault=True)
+    if own is not None and own.any_error:
+        return _Condition(MirrorState.ALONE, f"{primary} reports: {own.any_error}", (_examine(primary),), has_fault=True)
     if order.phase is MirrorPhase.ALONE:
         awaited = secondary if own is not None and own.copy.is_serving else primary
         return _Condition(MirrorState.ALONE, f"waiting for {awaited} to get its copy ready", (_examine(awaited),))

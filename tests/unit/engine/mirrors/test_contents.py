@@ -146,6 +146,19 @@ def test_data_that_does_not_fit_fails_only_the_change_that_adds_the_key():
     assert outcome(cluster).state is OutcomeState.CONVERGED
 
 
+def test_trouble_with_the_link_neither_fails_nor_delays_the_change_that_adds_the_key():
+    cluster = a_plain_database()
+    cluster.drbd.measuring.add("node2")
+    cluster.run(mounting("data"), mirrored())
+    cluster.rounds(20, MINUTE)
+    cluster.drbd.link_errors["node2"] = "cannot connect: Address already in use"
+    cluster.rounds(3)
+    assert outcome(cluster).state is OutcomeState.ROLLING
+    cluster.drbd.measuring.clear()
+    cluster.until(lambda: outcome(cluster).state is OutcomeState.CONVERGED)
+    assert cluster.mirror().volumes == ("data",)
+
+
 def test_a_service_stops_for_the_copy_only_once_its_data_is_known_to_fit():
     cluster = a_plain_database()
     tasks = cluster.tasks()
@@ -248,13 +261,14 @@ def test_a_failover_while_the_volumes_move_out_repeats_that_on_the_new_primary()
     cluster.until(lambda: not cluster.view.mirrors)
 
 
-@pytest.mark.parametrize("has_failed", [False, True])
-def test_the_key_calls_off_only_a_move_out_that_has_failed(has_failed):
+@pytest.mark.parametrize(("has_failed", "link_error"), [(False, ""), (False, "cannot connect"), (True, "")])
+def test_the_key_calls_off_only_a_move_out_that_has_failed(has_failed, link_error):
     cluster = a_mirrored_database()
     key = cluster.mirror().id
+    cluster.drbd.link_errors["node1"] = link_error
     if has_failed:
         cluster.drbd.errors["node1"] = "no room for the plain volume"
-        cluster.rounds(2)
+    cluster.rounds(2)
     cluster.run(mounting("data"), settings(), ignored_keys=CONSENT)
     cluster.run(mounting("data"), mirrored())
     cluster.drbd.errors.clear()
