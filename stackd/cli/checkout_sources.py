@@ -32,16 +32,14 @@ def sources_of(top: Path, sources: Iterable[SourceView]) -> list[SourceView]:
     candidates = [source for source in sources if source.kind == "git" and not source.preview_of]
     if not candidates:
         return []
-    from stackd.cli.local_repository import git_lines, repositories_of
+    from stackd.cli.local_repository import has_fetched, repositories_of
     from stackd.gitops.git.remote import repository_of
 
     known = repositories_of(top)
     if by_location := [source for source in candidates if repository_of(source.location) in known]:
         return by_location
     # The cluster may reach the repository under another name.
-    return [
-        source for source in candidates if source.seen and git_lines(top, "cat-file", "-t", "--end-of-options", source.seen)
-    ]
+    return [source for source in candidates if has_fetched(top, source.seen)]
 
 
 def sources_here(sources: Iterable[SourceView]) -> list[SourceView]:

@@ -26,10 +26,15 @@ def remotes_of(top: Path) -> tuple[str, ...]:
     return tuple(sorted({repository_of(line.split(" ", 1)[-1]) for line in lines}))
 
 
+def has_fetched(top: Path, commit: str) -> bool:
+    """Return True if a repository has a commit already. A partial clone asks its remote in most other commands."""
+    return bool(commit and git_lines(top, "rev-list", "--missing=allow-any", "-1", "--end-of-options", commit, "--"))
+
+
 def git_lines(top: Path, *arguments: str) -> list[str]:
     """Return the lines that a git command prints, or none if it fails."""
     try:
         done = subprocess.run(["git", "-C", str(top), *arguments], stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    except FileNotFoundError:
+    except OSError:
         return []
     return [] if done.returncode else done.stdout.decode(errors="replace").splitlines()

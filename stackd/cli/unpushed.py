@@ -10,7 +10,7 @@ from typing import NamedTuple
 import click
 
 from stackd.api.views import SourceView
-from stackd.cli.local_repository import git_lines
+from stackd.cli.local_repository import git_lines, has_fetched
 from stackd.cli.render.humanize import count
 from stackd.gitops.git.remote import repository_of
 
@@ -77,7 +77,7 @@ def _default_branch(top: Path, source: SourceView, remote: str) -> str:
         return head.removeprefix(prefix)
     # Only a clone records the remote's default. A repository that was created here and pushed doesn't.
     branches = [ref.removeprefix(prefix) for ref in git_lines(top, "for-each-ref", "--format=%(refname)", prefix)]
-    if len(branches) > 1 and source.seen:
+    if len(branches) > 1 and has_fetched(top, source.seen):
         containing = git_lines(top, "for-each-ref", "--format=%(refname)", f"--contains={source.seen}", prefix)
         branches = [ref.removeprefix(prefix) for ref in containing] or branches
     if len(branches) > 1:
@@ -87,8 +87,10 @@ def _default_branch(top: Path, source: SourceView, remote: str) -> str:
 
 def _lacking_commits(top: Path, followed: _Followed) -> int:
     """Count the commits that were neither pushed from here nor seen by the source, to which others may have pushed them."""
-    known = [f"^{commit}" for commit in (followed.ref, followed.source.seen) if commit]
-    return int(_first_line(top, "rev-list", "--count", "--ignore-missing", "HEAD", *known, "--") or 0)
+    known = [f"^{followed.ref}"]
+    if has_fetched(top, followed.source.seen):
+        known.append(f"^{followed.source.seen}")
+    return int(_first_line(top, "rev-list", "--count", "HEAD", *known, "--") or 0)
 
 
 def _remedy(top: Path, followed: _Followed, current: str) -> str:

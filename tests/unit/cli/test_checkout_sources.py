@@ -152,3 +152,24 @@ def test_secret_edit_warns_only_if_an_initial_password_changes(edit, uses_env_fi
     said = edit("s/hunter1/hunter2/", name)
     assert "POSTGRES_PASSWORD of shop_db changes" in said
     assert "hunter" not in said
+
+
+@pytest.mark.parametrize("is_its_source", [True, False])
+def test_status_fetches_nothing_into_a_partial_clone(stackd, checkout, tmp_path, monkeypatch, is_its_source):
+    checkout.git("-C", "../shop.git", "config", "uploadpack.allowFilter", "true")
+    checkout.git("clone", "--quiet", "--filter=blob:none", "--branch=main", f"file://{checkout.path}.git", "../partial")
+    checkout.git("-C", "../partial", "config", "remote.origin.uploadpack", f"touch {tmp_path}/asked; git-upload-pack")
+    checkout.git("-C", "../partial", "update-ref", "refs/remotes/origin/next", "HEAD")
+    checkout.git("-C", "../partial", "update-ref", "--no-deref", "-d", "refs/remotes/origin/HEAD")
+    monkeypatch.chdir("../partial")
+    location = f"file://{checkout.path}.git" if is_its_source else "https://git.example.org/blog.git"
+    stackd.control.state = a_status(sources=(source_of(checkout, location=location, ref="", seen="a" * 40),))
+    assert stackd("status").err == ""
+    assert not (tmp_path / "asked").exists()
+
+
+def test_status_works_in_a_checkout_where_git_may_not_be_run(stackd, checkout, tmp_path, monkeypatch):
+    (tmp_path / "git").touch()
+    monkeypatch.setenv("PATH", str(tmp_path))
+    stackd.control.state = a_status(sources=(source_of(checkout),))
+    assert stackd("status").code == 0
