@@ -95,7 +95,8 @@ def _apply(stage: Stage, instruction: dockerfile.Instruction, stages: list[Stage
 def _copy(stage: Stage, words: list[str], written: str, stages: list[Stage]) -> None:
     origin = "".join(re.findall(r"--from=(\S+)", written))
     destination = posixpath.normpath(posixpath.join(stage.workdir, words[-1]))
-    sources = [posixpath.normpath(word.lstrip("/")) for word in words[:-1]]
+    # BuildKit reads `../app` as `app`, because the context is its root.
+    sources = [posixpath.normpath(f"/{word}").lstrip("/") or "." for word in words[:-1]]
     stage.copies += [Copy(source, destination, origin) for source in sources]
     if not origin:
         stage.inputs += sources

@@ -66,6 +66,8 @@ def test_no_backup_without_an_answer_and_no_question_without_data():
         ("COPY dist/api api", ["web.copy:dist/api"]),
         ("COPY target/*.jar app.jar", ["web.copy:target"]),
         ("COPY app.py yarn.lock* ./", []),
+        ("COPY ../app.py ./", []),
+        ("COPY ../dist ./", ["web.copy:dist"]),
         ("COPY --from=other /dist dist", []),
         ("ADD https://example.org/a.tgz /", []),
         ("ARG DIR=dist\nCOPY ${DIR}/a /", []),
