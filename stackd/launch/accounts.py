@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from stackd.launch.application import Application, Service, words
@@ -69,6 +69,12 @@ def find_accounts(application: Application) -> Iterator[Account]:
             yield from _database_accounts(application, service)
         else:
             yield from _admin_accounts(service)
+
+
+def is_spare_root(account: Account, accounts: Iterable[Account]) -> bool:
+    """Return True for a database's superuser, if the programs have an account of their own."""
+    others = (other for other in accounts if other.service is account.service and "ROOT" not in other.name)
+    return "ROOT" in account.name and any(others)
 
 
 def is_for_other_system(name: str) -> bool:

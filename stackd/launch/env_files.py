@@ -5,7 +5,6 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Sequence
-from typing import Any
 
 from stackd.gitops.onboarding.plain_variables import structural_variables
 from stackd.launch.application import Application, Service
@@ -25,7 +24,6 @@ PRODUCTION = "production"
 PROFILES = "COMPOSE_PROFILES"
 UNSET = ("spec.variable.unset", "spec.variable.required")
 
-_KEYS_FOR_PROGRAMS = ("environment", "command", "entrypoint", "healthcheck")
 _EXPANDED_LINE = re.compile(r"^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*[=:][ \t]*([^'\s].*)", re.MULTILINE)
 _BARE_VALUE = re.compile(r"[\w./:@%+,=-]*")
 _REFERENCE = re.compile(r"\$\$|\$\{?([A-Za-z_]\w*)")
@@ -82,24 +80,9 @@ def referenced_names(application: Application) -> set[str]:
     return names - {"", "PWD", "COMPOSE_PROJECT_NAME", "STACKD_ENVIRONMENT"}
 
 
-def names_given_to(application: Application, service: Service) -> set[str]:
-    """Return the variables of `.env` that the Compose files put into a service's container."""
-    document = service.document
-    names = set()
-    for prefix, node in application.loaded.sources.layers():
-        written: Any = plain(node, as_written=True)
-        if not prefix:
-            written = ((written or {}).get("services") or {}).get(service.name)
-        if prefix in ("", document.path) and isinstance(written, dict):
-            names.update(_REFERENCE.findall(repr([written.get(key) for key in _KEYS_FOR_PROGRAMS])))
-    if VARIABLES_FILE in listed_files(application, service):
-        names.update(application.loaded.environment.own)
-    secrets = application.loaded.document.secrets
-    names.update(secrets[used.value.source].environment for used in document.secrets if used.value.source in secrets)
-    for secret in secret_files(application):
-        if any(used.value.source == secret.key for used in document.secrets):
-            names.add(secret.variable)
-    return names.union(document.environment) - {""}
+def references_in(text: str) -> set[str]:
+    """Return the variables that a value of a Compose file refers to."""
+    return set(_REFERENCE.findall(text)) - {""}
 
 
 def listed_files(application: Application, service: Service) -> list[str]:

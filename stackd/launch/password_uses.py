@@ -22,6 +22,7 @@ NEW = "\0"
 _REFERENCE = r"(?<!\$)\$(?:\{(?P<braced>\w+)(?::?[-?][^{}]*)?\}|(?P<bare>[A-Za-z_]\w*))"
 _IN_URL = r"(?P<before>(?:://|^)[^\s:/@]*:|\}:)(?:PASSWORD)(?=@)"
 _IN_OPTION = r"""(?P<before>(?:(?i:password|pwd|requirepass|--pass)[ =]| -p ?| -[aP] )["']?)(?:PASSWORD)(?![^\s"';&])"""
+_IN_LOGIN = r"""(?P<before> (?:-[a-zA-Z]*u ?|--user[ =])[^\s:]+:)(?:PASSWORD)(?![^\s"';&])"""
 _ASSIGNED = r"""(?i:password|passwd|pwd|identified by)["']?\s*(?:=>|[:= ])\s*["']?PASSWORD(?![^\s"',;])"""
 _READS_VARIABLE = re.compile(r"env|config\(|\$", re.IGNORECASE)
 
@@ -68,18 +69,20 @@ def find_uses(application: Application, account: Account) -> Uses:
         for name, service in application.services.items():
             if any(secret.value.source == account.secret.key for secret in service.document.secrets):
                 uses.services.add(name)
-    if account.family and account.password:
-        _check_committed_settings(application, account)
+    if account.password and (account.family or not account.service.build):
+        _check_committed_files(application, account)
     return uses
 
 
 def _is_use(account: Account, service: Service | None, name: str, value: str) -> bool:
     """Return True if a variable has an account's password. Raises Untraceable if its name leaves that open."""
     family = account.family
-    if family is None:
-        return (name, value) == (account.name, account.password)
+    if family is None and name == account.name:
+        return value == account.password
     if not is_password_name(name) and name != "PGPASSWORD":
         return _names_host(account, value) and _with_new(account, value) != value
+    if family is None:
+        return bool(value) and value == account.password and _logs_in_as_admin(account, service, name)
     if value != account.password or is_admin_password(name):
         return False
     if service is account.service and not value:
@@ -95,6 +98,19 @@ def _is_use(account: Account, service: Service | None, name: str, value: str) ->
     raise Untraceable(f"{name} has the same value, and may be another login")
 
 
+def _logs_in_as_admin(account: Account, service: Service | None, name: str) -> bool:
+    """Return True if a variable is named after an admin's service, or like another variable that has its address."""
+    if service is account.service or is_for_other_system(name) or names_a_server(name):
+        return False
+    names = {host.lower() for host in account.hosts}
+    if not account.service.build:
+        names |= words(account.service.image.base)
+    stem = name.partition("_")[0]
+    variables = service.document.environment if service else {}
+    siblings = (value for other, value in variables.items() if value and other.startswith(f"{stem}_"))
+    return stem.lower() in names or any(_names_host(account, value) for value in siblings)
+
+
 def _names_host(account: Account, text: str) -> bool:
     hosts = "|".join(map(re.escape, account.hosts))
     return bool(re.search(rf"(?:[@(=]|(?<![^\s])(?=\S+(?:\s|$))|(?<!:)//|://(?![^\s/]*@))(?:{hosts})(?![\w.-])", text))
@@ -103,7 +119,7 @@ def _names_host(account: Account, text: str) -> bool:
 def _with_new(account: Account, text: str) -> str:
     """Replace the password where the text's form shows that it is one. The user and the database often have the same name."""
     old = "|".join(map(re.escape, {account.password, quote(account.password, safe="")}))
-    forms = (_IN_URL, _IN_OPTION) if account.password else (_IN_URL,)
+    forms = (_IN_URL, _IN_OPTION, _IN_LOGIN) if account.password else (_IN_URL,)
     for form in forms:
         text = re.sub(form.replace("PASSWORD", old), rf"\g<before>{NEW}", text)
     return text
@@ -230,10 +246,10 @@ def _text_of(application: Application, path: str) -> str:
     return "\n".join(application.repository.text(joined(application.file.folder, name)) for name in names if name)
 
 
-def _check_committed_settings(application: Application, account: Account) -> None:
+def _check_committed_files(application: Application, account: Account) -> None:
     """Raise Untraceable if a program's own files spell out the password, other than as the default of a variable."""
     assigned = re.compile(_ASSIGNED.replace("PASSWORD", re.escape(account.password)))
-    for path in written_files.settings_files(application):
+    for path in written_files.program_files(application):
         text = application.repository.text(path)
         if account.password not in text or words(text).isdisjoint(map(str.lower, account.hosts)):
             continue

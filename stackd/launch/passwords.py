@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from stackd.launch import env_files, sharing
-from stackd.launch.accounts import Account, find_accounts
+from stackd.launch.accounts import Account, find_accounts, is_spare_root
 from stackd.launch.application import Application, Service
 from stackd.launch.findings import Edit, Finding, Findings
 from stackd.launch.password_uses import NEW, Untraceable, Uses, Variable, find_uses
@@ -119,7 +119,7 @@ def _replaceable_uses(application: Application, account: Account, accounts: Iter
     uses = find_uses(application, account)
     if readable := env_files.readable_names(application).intersection(variable.name for variable in uses.variables):
         raise Untraceable(f"{min(readable)} must stay readable in git")
-    if account.family and uses.services <= {account.service.name} and not _is_spare_root(account, accounts):
+    if account.family and uses.services <= {account.service.name} and not is_spare_root(account, accounts):
         raise Untraceable("no other service gets it, so a program may have it in its code")
     return uses
 
@@ -133,12 +133,6 @@ def _has_own_volume(application: Application, service: Service) -> bool:
     """Return True if a service keeps data in a named volume, or in a folder that becomes one."""
     declared = application.loaded.document.volumes
     return any(mount.source in declared or application.source_of(mount) is not None for mount in sharing.data_mounts(service))
-
-
-def _is_spare_root(account: Account, accounts: Iterable[Account]) -> bool:
-    """Return True for a database's superuser, if the programs have an account of their own."""
-    others = (other for other in accounts if other.service is account.service and "ROOT" not in other.name)
-    return "ROOT" in account.name and any(others)
 
 
 def _earlier_data(application: Application, service: Service) -> str:

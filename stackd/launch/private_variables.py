@@ -1,10 +1,14 @@
-"""Keeps from a service the variables of `.env` that are meant for other services, if the launch is what would pass them."""
+"""Keeps from a service the passwords in `.env` that are meant for other services, if the launch is what would pass them.
+
+Any other variable arrives, as it does on the laptop. Libraries read names such as `PGPASSWORD` that no committed code has.
+"""
 
 from __future__ import annotations
 
 import re
 
 from stackd.launch import env_files, written_files
+from stackd.launch.accounts import find_accounts, is_spare_root
 from stackd.launch.application import Application, Service
 from stackd.launch.findings import YES, Findings, service_edit
 from stackd.spec.env.dotenv import VARIABLES_FILE
@@ -22,7 +26,7 @@ def withhold_variables(application: Application, findings: Findings) -> None:
             continue
         names = {name for name, users in added.items() if service.name not in users}
         if not is_listed:
-            names |= _given_only_to_others(application, service)
+            names |= _private_passwords(application)
         names -= service.document.environment.keys()
         if not names:
             continue
@@ -33,11 +37,22 @@ def withhold_variables(application: Application, findings: Findings) -> None:
             findings.propose(f"{service.name}.withhold", text, *edits)
 
 
-def _given_only_to_others(application: Application, service: Service) -> set[str]:
-    """Return the variables that the Compose file puts into other containers. One that sets a port or a tag goes into none."""
-    given = {name: env_files.names_given_to(application, other) for name, other in application.services.items()}
-    own = given.pop(service.name)
-    return (set().union(*given.values()) - own) & application.loaded.environment.own.keys()
+def _private_passwords(application: Application) -> set[str]:
+    """Return the variables with the password of a spare database root, or of a ready-made program's admin."""
+    accounts = list(find_accounts(application))
+    private: set[str] = set()
+    needed: set[str] = set()
+    for account in accounts:
+        node = application.loaded.sources.scalar(f"{account.service.document.path}.environment.{account.name}")
+        names = env_files.references_in(node.written if node else "") or {account.name}
+        if account.secret:
+            names = {account.secret.variable}
+        is_foreign_admin = not (account.family or account.service.build) and node is not None
+        if is_foreign_admin or is_spare_root(account, accounts):
+            private |= names
+        elif account.family or account.service.build:
+            needed |= names
+    return (private - needed) & application.loaded.environment.own.keys()
 
 
 def _named_in_code(application: Application, service: Service, names: set[str]) -> set[str]:

@@ -6,6 +6,7 @@ import posixpath
 import re
 from pathlib import PurePosixPath
 
+from stackd.gitops.layout.discovery import is_conventional
 from stackd.launch.application import Application, Service, words
 from stackd.launch.repository import contains, joined, relative
 from stackd.spec.volumes.mount_targets import UPLOAD_FOLDERS
@@ -22,6 +23,8 @@ _CODE = re.compile(r"\.(py|rb|php|[cm]?[jt]sx?|go|rs|java|jar|cs|exs?|html|vue|p
 _SETTINGS = re.compile(r"(^|/)(settings|config|base|production|database|db|app|main|server|index|schema)\.\w+$")
 DATABASE_SERVERS = frozenset({"mariadb", "mongo", "mssql", "mysql", "pgvector", "postgis", "postgres", "postgresql"})
 _CONFIGURATION = re.compile(r"\.(cfg|cnf|conf|ini|properties|sh|sql|toml)$|(^|/)(config|settings|resources)/[^/]+$|appsettings")
+_DATA = re.compile(r"\.(json|xml|ya?ml)$")
+_COMPOSE_FILE = re.compile(r"^services:", re.MULTILINE)
 _MAX_FILES = 200
 
 
@@ -104,14 +107,26 @@ def settings_in(application: Application, folder: str) -> list[str]:
 
 def settings_files(application: Application) -> list[str]:
     """Return the committed settings and scripts that reach any service, through its build or a mount."""
+    return _reaching_services(application, _SETTINGS, _CONFIGURATION)[:_MAX_FILES]
+
+
+def program_files(application: Application) -> list[str]:
+    """Return the settings files, and then the code and data files that reach any service. Compose files aren't among those."""
+    others = [path for path in _reaching_services(application, _CODE, _DATA) if not is_conventional(path)]
+    others = [path for path in others[:_MAX_FILES] if not _COMPOSE_FILE.search(application.repository.text(path))]
+    return list(dict.fromkeys((*settings_files(application), *others)))
+
+
+def _reaching_services(application: Application, *kinds: re.Pattern[str]) -> list[str]:
+    """Return the mounted files, and those of these `kinds` in the builds and mounted folders. The outermost come first."""
     folders = {build.context for build in application.builds}
     for service in application.services.values():
         folders.update(source for mount in service.mounts if (source := application.source_of(mount)) is not None)
     paths = set(filter(application.repository.has_file, folders))
     for folder in folders:
         files = (path for path in without_tests(application, folder) if not path.startswith("."))
-        paths.update(path for path in files if _SETTINGS.search(path) or _CONFIGURATION.search(path))
-    return sorted(paths, key=lambda path: (path.count("/"), path))[:_MAX_FILES]
+        paths.update(path for path in files if any(kind.search(path) for kind in kinds))
+    return sorted(paths, key=lambda path: (path.count("/"), path))
 
 
 def without_tests(application: Application, folder: str) -> list[str]:

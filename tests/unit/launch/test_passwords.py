@@ -110,12 +110,56 @@ def test_admin_login_is_generated_unless_it_is_switched_off():
 
 
 @pytest.mark.parametrize(
+    ("client", "name", "value"),
+    [
+        ({}, "KEYCLOAK_PASSWORD", "{}"),
+        ({}, "KEYCLOAK_ADMIN_PASSWORD", "{}"),
+        ({"SSO_URL": "http://login:8080"}, "SSO_PASSWORD", "{}"),
+        ({}, "SSO_URL", "http://admin:{}@login:8080"),
+    ],
+)
+def test_program_that_logs_in_as_an_admin_gets_the_new_password(client, name, value):
+    others = {"KEYCLOAK_DB_PASSWORD": "admin", "DEMO_PASSWORD": "admin"}
+    login = {
+        "image": "quay.io/keycloak/keycloak:26",
+        "environment": {"KC_BOOTSTRAP_ADMIN_PASSWORD": "admin"},
+        "healthcheck": {"test": "curl -fu admin:admin localhost:8080"},
+    }
+    web = WEB | {"environment": client | others | {name: value.format("admin")}}
+    launch = Launch({"web": web, "login": login}, first=FIRST)
+    found = variables(launch)
+    password = found["login"]["KC_BOOTSTRAP_ADMIN_PASSWORD"]
+    assert len(password) > 24
+    assert found["web"][name] == value.format(password)
+    assert others.items() <= found["web"].items()
+    assert f" admin:{password} " in deployed(launch)["login"].healthcheck.test[-1]
+
+
+def test_admin_password_stays_if_a_committed_file_logs_in_with_it():
+    grafana = {"image": "grafana/grafana:11", "environment": {"GF_SECURITY_ADMIN_PASSWORD": "admin"}}
+    launch = Launch({"web": WEB, "grafana": grafana}, {"plots.py": "get('http://admin:admin@grafana:3000')"}, first=FIRST)
+    assert "plots.py has it too" in launch.findings["grafana.kept-password:GF_SECURITY_ADMIN_PASSWORD"].text
+
+
+def test_another_compose_file_with_the_password_does_not_keep_it():
+    more = {"ci.yml": "services:\n  db:\n    environment:\n      POSTGRES_PASSWORD: shop\n"}
+    assert variables(Launch(LITERAL, more, first=FIRST))["db"]["POSTGRES_PASSWORD"] != "shop"
+
+
+@pytest.mark.parametrize(
     ("changes", "more", "volumes", "cause"),
     [
         ({}, {}, {"shop_files"}, "may have data"),
         ({"db": LITERAL["db"] | {"volumes": ["/srv/db:/var/lib/postgresql/data"]}}, {}, (), "may have data"),
         ({"web": WEB}, {}, (), "no other service gets it"),
         ({}, {"alembic.ini": "url = postgres://shop:shop@db/shop"}, (), "alembic.ini has it too"),
+        ({}, {"knexfile.js": "connection: {host: 'db', password: 'shop'}"}, (), "knexfile.js has it too"),
+        (
+            {"plots": {"image": "grafana/grafana:11", "volumes": ["./plots:/etc/grafana/provisioning:ro"]}},
+            {"plots/datasources/shop.yml": "url: db:5432\nsecureJsonData:\n  password: shop\n"},
+            (),
+            "shop.yml has it too",
+        ),
         ({"tool": {"image": "tool:1", "environment": {"LOGIN_PASSWORD": "shop"}}}, {}, (), "may be another login"),
     ],
 )
@@ -156,10 +200,33 @@ def test_new_variable_does_not_reach_a_reader_of_the_env_file():
     assert not found["web"]["MYSQL_ROOT_PASSWORD"]
 
 
-def test_program_gets_no_variable_of_another_service_unless_its_code_names_it():
+def test_program_gets_no_root_password_beside_its_own_account():
     mysql = {"image": "mysql:8", "environment": {"MYSQL_ROOT_PASSWORD": "$ROOT", "MYSQL_PASSWORD": "$DB_PASSWORD"}}
     more = {"config/database.php": "env('DB_PASSWORD')", "app.py": "root = '/'"}
     launch = Launch({"web": WEB, "db": mysql}, more, values="ROOT=a\nDB_PASSWORD=b\nKEY=c", untracked=[".env"])
     found = variables(launch)
     assert [found["web"][name] for name in ("ROOT", "DB_PASSWORD", "KEY")] == ["", "b", "c"]
     assert found["db"]["MYSQL_ROOT_PASSWORD"] == "a"
+
+
+@pytest.mark.parametrize(("code", "expected"), [("", ""), ("os.environ['PLOTS_LOGIN']", "a")])
+def test_program_gets_no_password_of_another_programs_admin_unless_its_code_names_it(code, expected):
+    grafana = {"image": "grafana/grafana:11", "environment": {"GF_SECURITY_ADMIN_PASSWORD": "${PLOTS_LOGIN}"}}
+    launch = Launch({"web": WEB, "grafana": grafana}, {"app.py": code}, values="PLOTS_LOGIN=a", untracked=[".env"])
+    assert variables(launch)["web"]["PLOTS_LOGIN"] == expected
+
+
+@pytest.mark.parametrize(
+    ("other", "name"),
+    [
+        (DB | {"env_file": ".env"}, "SENTRY_DSN"),
+        (DB | {"environment": {"POSTGRES_PASSWORD": "$PGPASSWORD"}}, "PGPASSWORD"),
+        (DB | {"environment": ["POSTGRES_PASSWORD"]}, "POSTGRES_PASSWORD"),
+        ({"image": "minio/minio", "environment": {"MINIO_ROOT_PASSWORD": "$AWS_SECRET_ACCESS_KEY"}}, "AWS_SECRET_ACCESS_KEY"),
+        ({"image": "mysql:8", "environment": {"MYSQL_ROOT_PASSWORD": "$DB_PASS", "MYSQL_PASSWORD": "$DB_PASS"}}, "DB_PASS"),
+        ({"build": ".", "environment": {"OPENAI_API_KEY": "$OPENAI_API_KEY"}}, "OPENAI_API_KEY"),
+    ],
+)
+def test_program_gets_the_variables_that_its_libraries_may_read(other, name):
+    launch = Launch({"web": WEB, "other": other}, values=f"{name}=kT93-ocean", untracked=[".env"])
+    assert variables(launch)["web"][name] == "kT93-ocean"
