@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Container, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from typing import Protocol
@@ -108,6 +108,8 @@ class _Channel:
         self.has_stored_error = False
         self.unsaved: dict[tuple[SentNotification, ...], tuple[SentNotification, ...]] = {}
         """The records that could not be stored, as on a full disk, by the stored records that they replace."""
+        self.underway: tuple[SentNotification, ...] = ()
+        """The records of the new problems that the last pass hasn't finished sending."""
 
 
 class NotificationSender:
@@ -186,7 +188,7 @@ class NotificationSender:
         if state.has_stored_error and not former_error:  # a test message has arrived, so the remembered errors are outdated
             state.attempts.end_delays()
         state.has_stored_error = bool(former_error)
-        before = state.unsaved.get(stored, stored)
+        before = (*state.unsaved.get(stored, stored), *self._arrived_late(channel, state))
         known = without_statuses(before)
         if view.nodes_in(NodeState.UNKNOWN):  # after an election, the nodes have yet to repeat what they had reported
             unsettled = {one.subject for one in known}
@@ -205,6 +207,8 @@ class NotificationSender:
         errors = [error for one in results for error in one.values() if error is not None]
         problems = {_key(record) for _, record in found.news if not record.is_over}
         sent = _records_to_store(before, found, statuses, state.attempts.finished(results, problems))
+        unsent = problems - set(map(_key, sent))
+        state.underway = tuple(record for _, record in found.news if _key(record) in unsent)
         sent = tuple(downgrade(one, view.feature_level) for one in sent)
         delivery_error = next(map(_error_text, errors), "") if found.news or statuses else former_error
         if errors and delivery_error != former_error:
@@ -220,6 +224,15 @@ class NotificationSender:
             except StackdError as error:
                 state.unsaved = {stored: sent}
                 log.info("failed to store sent notifications: source=%s reason=%s", label_of(channel), error.message)
+
+    def _arrived_late(self, channel: str, state: _Channel) -> Iterator[SentNotification]:
+        """Yield the records of the messages that all targets have received since the last pass.
+
+        Their problems may have changed or ended by now, and then no pass would come to record them.
+        """
+        for record in state.underway:
+            if not any(state.attempts.lacks(target, _key(record)) for target in self._targets(channel, record)):
+                yield record
 
     async def _notify_targets(self, channel: str, found: DueNotifications, attempts: Attempts) -> list[Undelivered]:
         """Send the due notifications of one git source, or of the whole cluster (`channel`), combined into one message per

@@ -334,3 +334,29 @@ def test_failing_chat_target_delays_neither_commit_statuses_nor_other_targets(ha
         await asyncio.sleep(60)
 
     play(story, FaultyNode())
+
+
+def test_slow_message_is_recorded_although_its_problem_has_ended_meanwhile() -> None:
+    async def off_loop(function, *arguments):
+        await asyncio.sleep(4)
+        function(*arguments)
+
+    async def story(manager: LiveManager) -> None:
+        targets = Targets()
+        source = await PlannedSource(manager).add("https://github.com/acme/ops", reverts=True)
+        await manager.calls.call(CREATE_SECRET, FileRequest(name="chat", data=b"chat"), ANN)
+        sender = NotificationSender(
+            manager.writer, manager.key, VirtualClock(), deliver=targets.deliver, send=targets.send, off_loop=off_loop
+        )
+        await source.push({".stackd.yaml": "{notify: [chat]}", "shop.yaml": app()})
+        source.commit({"shop.yaml": app("bad")})
+        await source.sync()
+        await asyncio.sleep(120)
+        await sender.reconcile()
+        await source.push({"shop.yaml": app("app:2")})
+        await asyncio.sleep(120)
+        for _ in range(3):
+            await sender.reconcile()
+        assert [news.event for news in targets.news] == ["problem", "recovered"]
+
+    play(story, FaultyNode())
