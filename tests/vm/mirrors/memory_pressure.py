@@ -21,6 +21,7 @@ from tests.vm.mirrors.adapter import MIB, NUMBER, ROOT, Node, build_image
 
 SIZE = 640 * MIB
 FREE_MIB = 45
+BURST_MIB = 56
 TIMEOUT_SECONDS = 60
 HANG_SECONDS = 180
 """Less than the time after which DRBD drops a slow peer, which would end a deadlock and hide it."""
@@ -60,10 +61,19 @@ def connect(nodes):
         node.connect_to(peer)
 
 
+def repeat_dd(guest, unit, operands, *properties):
+    options = " ".join(f"-p {one}" for one in ("Restart=always", "StartLimitIntervalSec=0", *properties))
+    guest.run(f"systemd-run --unit writer-{unit} {options} dd if=/dev/zero {operands} status=none")
+
+
 def start_writer(guest, unit, path, *properties):
     """Overwrite a file again and again through the page cache."""
-    options = " ".join(f"-p {one}" for one in ("Restart=always", "StartLimitIntervalSec=0", *properties))
-    guest.run(f"systemd-run --unit writer-{unit} {options} dd if=/dev/zero of={path} bs=256k count=600 conv=fsync status=none")
+    repeat_dd(guest, unit, f"of={path} bs=256k count=600 conv=fsync", *properties)
+
+
+def start_greedy_program(guest):
+    """Ask for more than the available memory, again and again. With writers alone, kswapd keeps up, and no allocation waits."""
+    repeat_dd(guest, "greedy", f"of=/dev/null bs={BURST_MIB}M count=1", "RestartSec=3", "OOMScoreAdjust=1000")
 
 
 def count_orders(guest):
@@ -92,6 +102,7 @@ def run_round(primary, second, seconds, directory):
     for node in (primary, second):
         node.run(_TAKE_MEMORY)
         start_writer(node, "beside", "/beside")
+        start_greedy_program(node)
     start_writer(primary, "inside", "/mirror/inside")
     start_writer(primary, "limited", "/mirror/limited", "MemoryMax=24M")  # as in a container
     with start_commits(primary.guest, seconds, directory / "commits") as client:
