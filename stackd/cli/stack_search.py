@@ -103,7 +103,7 @@ def _misnamed_settings(paths: Iterable[str]) -> Iterator[Problem]:
             if _is_file_in(folder, SETTINGS_FILE) or os.path.exists(folder / ".git"):
                 break
     for folder in folders:
-        for problem in misnamed_settings(partial(_is_file_in, folder)):
+        for problem in misnamed_settings(partial(_is_file_in, folder), DirectoryFiles(folder)):
             yield relative_to_root(Path(os.path.relpath(folder)), problem)
 
 

@@ -73,6 +73,13 @@ def test_settings_with_the_short_ending_stop_the_whole_commit(tmp_path, files, h
     assert [(problem.code, problem.hint) for problem in found.problems] == [("source.settings.name", hint)]
 
 
+@pytest.mark.parametrize("kind", TREES)
+def test_settings_with_the_short_ending_apply_through_a_link(tmp_path, kind):
+    (tmp_path / ".stackd.yaml").symlink_to(".stackd.yml")
+    found = read(tmp_path, {".stackd.yml": "exclude: [blog.yaml]", "shop.yaml": STACK, "blog.yaml": STACK}, kind=kind)
+    assert (found.problems, found.stack_names()) == ((), {"shop"})
+
+
 @pytest.mark.parametrize(
     ("file", "files"),
     [
