@@ -49,9 +49,13 @@ def used_names(task: TaskSpec, settings: ServiceSettings) -> Iterator[External]:
     yield from (External(kind=ExternalKind.SECRET, name=name) for name in sorted(of_routes))
 
 
-def fixed_names(stack: StackSpec, suffix: str) -> dict[External, str]:
-    """Return a name with the suffix for each object that a stack would define under the same name in every environment."""
-    word = re.compile(rf"(?<![a-z0-9]){re.escape(suffix.lstrip('-_'))}(?![a-z0-9])")
+def fixed_names(stack: StackSpec, suffix: str, environment: str) -> dict[External, str]:
+    """Return a name with the suffix for each object that a stack would define under the same name in every environment.
+
+    `environment` is "" if there is none, or if several copies of the stack have it.
+    """
+    words = "|".join(re.escape(word) for word in (suffix.lstrip("-_"), environment) if word)
+    word = re.compile(rf"(?<![a-z0-9])(?:{words})(?![a-z0-9])")
     names = {}
     for defined in defined_names(stack):
         name = defined.name

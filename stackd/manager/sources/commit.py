@@ -52,10 +52,11 @@ def deployable_part(view: View, source: str, snapshot: SourceSnapshot) -> Source
 
 
 def with_environment_names(view: View, source: str, snapshot: SourceSnapshot) -> SourceSnapshot:
-    suffix = snapshot.settings.environment.suffix
-    if not suffix:
+    environment = snapshot.settings.environment
+    if not environment.suffix:
         return snapshot
-    specs = in_own_environment(view, Origin.of_source(view, source, suffix), [stack.spec for stack in snapshot.stacks])
+    origin = Origin.of_source(view, source, environment.suffix, environment.name)
+    specs = in_own_environment(view, origin, [stack.spec for stack in snapshot.stacks])
     stacks = (
         stack if spec is stack.spec else replace(stack, spec=spec) for stack, spec in zip(snapshot.stacks, specs, strict=True)
     )

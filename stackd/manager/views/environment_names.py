@@ -26,13 +26,16 @@ class Origin(NamedTuple):
     repositories: frozenset[str] = frozenset()
     path: str = ""
     is_preview: bool = False
+    environment: str = ""
+    """The environment's name, or "" for a preview, since all previews have the same one."""
 
     @classmethod
-    def of_source(cls, view: View, name: str, suffix: str) -> Origin:
+    def of_source(cls, view: View, name: str, suffix: str, environment: str = "") -> Origin:
         source = view.sources.get(name)
         if source is None:
-            return cls(suffix, name)
-        return cls(suffix, name, frozenset({repository_of(source.location)}), source.path)
+            return cls(suffix, name, environment=environment)
+        repositories = frozenset({repository_of(source.location)})
+        return cls(suffix, name, repositories, source.path, environment=environment if source.preview_of is None else "")
 
     @classmethod
     def of_stack(cls, view: View, stack: Stack) -> Origin:
@@ -102,7 +105,8 @@ class EnvironmentNames:
     def _new_fixed_names(self, stack: StackSpec) -> dict[External, str]:
         if not self._origin.suffix:
             return {}
-        return {fixed: name for fixed, name in fixed_names(stack, self._origin.suffix).items() if not self._is_in_place(fixed)}
+        names = fixed_names(stack, self._origin.suffix, self._origin.environment)
+        return {fixed: name for fixed, name in names.items() if not self._is_in_place(fixed)}
 
     def _is_in_place(self, fixed: External) -> bool:
         """Return True if the environment has an object under its fixed name, or repeats one that the cluster file defines."""

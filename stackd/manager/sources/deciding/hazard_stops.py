@@ -65,7 +65,8 @@ class HazardStops:
 
     async def _of_environment(self, drafts: StackDrafts) -> HazardsByStack:
         view, snapshot = self.view, self.snapshot
-        origin = Origin.of_source(view, self.source, snapshot.settings.environment.suffix)
+        environment = snapshot.settings.environment
+        origin = Origin.of_source(view, self.source, environment.suffix, environment.name)
         stacks = [stack.spec for stack in (*snapshot.stacks, *snapshot.refused)]
         crossings = crossing_hazards(view, origin, stacks, drafts.gated, drafts.ignored)
         if not (inheritance := new_inheritance(view, snapshot)):

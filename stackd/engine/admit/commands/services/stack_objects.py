@@ -26,7 +26,7 @@ from stackd.engine.state.sources.ownership import source_of
 from stackd.engine.state.sources.previews import origin_of_source
 from stackd.engine.state.values.source_previews import OVERLAY_HINT
 from stackd.engine.state.view import View
-from stackd.spec.stack import ExternalKind, FileRef, NetworkSpec, TaskSpec
+from stackd.spec.stack import External, ExternalKind, FileRef, NetworkSpec, TaskSpec
 
 
 class StackObjects:
@@ -213,7 +213,21 @@ def check_externals(view: View, stack: StackManifest) -> None:
             hint = f"create it with `stackd {external.kind} create {arguments}`, or deploy the stack that defines it"
             if origin_of_source(view, stack.owner.source) is not None:
                 hint = f"a preview must define its own; {OVERLAY_HINT}"
+            elif suffixed := _name_with_suffix(view, stack.name, external):
+                hint = (
+                    f"to use {suffixed} of this environment, write that name; or, to keep the suffix off it, write "
+                    f"`x-stackd: {{shared_names: [{external.name}]}}` in the stack that defines it"
+                )
             raise Refusal("deploy.external.missing", message, hint)
+
+
+def _name_with_suffix(view: View, stack: str, external: External) -> str:
+    """Return the name that an object has got from a suffix which `stack` has too, or "". Only its own source follows that."""
+    for suffix in sorted({other.suffix for other in view.stacks.values() if other.suffix and stack.endswith(other.suffix)}):
+        row = find_object(view, external.kind, external.name + suffix)
+        if row is not None and (owner := view.stacks.get(row.stack)) is not None and owner.suffix == suffix:
+            return row.name
+    return ""
 
 
 def check_networks(view: View, service: str, spec: TaskSpec) -> None:

@@ -144,6 +144,35 @@ def test_names_that_have_the_suffix_stay_and_writing_one_out_changes_nothing():
     with_company(story)
 
 
+def test_name_with_the_environment_stays_whatever_the_suffix_so_that_another_source_finds_it():
+    async def story(manager):
+        name = "'${STACKD_ENVIRONMENT}_backend'"
+        platform = await UpgradedSource(manager, "platform").add(environment="staging", suffix="-stg")
+        shop = await UpgradedSource(manager, "shop").add(environment="staging", suffix="-stg", location="other")
+        await platform.push({".stackd.yaml": ENVIRONMENTS, "db.yaml": app() + f"networks: {{default: {{name: {name}}}}}"})
+        await shop.push({".stackd.yaml": ENVIRONMENTS, "shop.yaml": guest(name)})
+        assert (set(manager.view.networks), shop.images()["shop-stg"]) == ({"staging_backend"}, "app:1")
+
+    play(story)
+
+
+@pytest.mark.parametrize(("line", "name"), [("", "platform-stg"), ("x-stackd: {shared_names: [platform]}", "platform")])
+def test_stack_of_another_source_is_told_that_a_fixed_name_has_got_the_suffix(line, name):
+    async def story(manager):
+        platform = await UpgradedSource(manager, "platform").add(suffix="-stg")
+        shop = await UpgradedSource(manager, "shop").add(suffix="-stg", location="other")
+        defining = app() + "networks: {default: {name: platform}}\n"
+        await platform.push({"db.yaml": defining})
+        with pytest.raises(StackdError) as refused:
+            await shop.push({"shop.yaml": guest("platform")})
+        assert "to use platform-stg of this environment" in refused.value.hint
+        await platform.push({"db.yaml": defining + line})
+        await shop.push({"shop.yaml": guest(name)})
+        assert shop.images()["shop-stg"] == "app:1"
+
+    play(story)
+
+
 @pytest.mark.parametrize("origin", [{"location": "other"}, {"path": "infrastructure"}])
 def test_network_that_the_source_does_not_define_stays_shared(origin):
     async def story(company):
@@ -234,6 +263,16 @@ def test_stack_that_is_applied_alone_finds_its_environment(preview_ns):
         assert await apply(manager, "platform-pr-7", platform, suffix="-pr-7", preview_ns=preview_ns) == ""
         assert await apply(manager, "orders-pr-7", guest("platform"), suffix="-pr-7", preview_ns=preview_ns) == ""
         assert [external.name for external in current_manifest(manager.view, "orders-pr-7").externals] == ["platform-pr-7"]
+
+    play(story)
+
+
+@pytest.mark.parametrize(("preview_ns", "name"), [(0, "test_net"), (HOUR, "test_net-7")])
+def test_name_with_the_environment_gets_the_suffix_only_in_a_preview(preview_ns, name):
+    async def story(manager):
+        text = app() + "networks: {default: {name: test_net}}"
+        assert await apply(manager, "shop-7", text, environment="test", suffix="-7", preview_ns=preview_ns) == ""
+        assert set(manager.view.networks) == {name}
 
     play(story)
 
