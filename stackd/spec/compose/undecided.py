@@ -33,7 +33,7 @@ def unused_file_list(stack: str, around: LoadContext, included: Iterable[str] = 
     if around.has_chosen_files or around.dialect == SWARM_DIALECT or not isinstance(variables, Variables):
         return None
     listed = set(map(around.shown, listed_files(variables.own)))
-    if listed <= {*map(posixpath.normpath, around.merged), *map(around.shown, included)}:
+    if listed <= {*map(posixpath.normpath, around.merged), *map(around.shown, included), *_override_paths(around.file)}:
         return None
     if posixpath.normpath(around.file) not in listed and "compose" not in posixpath.basename(around.file):
         return None  # another stack of the same folder
@@ -45,3 +45,11 @@ def unused_file_list(stack: str, around: LoadContext, included: Iterable[str] = 
         f"{FILE_LIST} in {variables.origins[FILE_LIST]} is ignored: unlike Docker Compose, stackd does not merge its files"
     )
     return Hazard(code=OVERRIDE_IGNORED, subject=FILE_LIST, message=message, choices=tuple(choices))
+
+
+def _override_paths(file: str) -> tuple[str, ...]:
+    """Return the paths that a Compose file's override may have. It is a hazard of its own, until it is merged or excluded."""
+    stem = posixpath.splitext(posixpath.normpath(file))[0]
+    if posixpath.basename(stem) not in ("compose", "docker-compose"):
+        return ()
+    return f"{stem}.override.yaml", f"{stem}.override.yml"

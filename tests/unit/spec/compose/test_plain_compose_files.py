@@ -103,6 +103,13 @@ def test_file_list_is_a_hazard_unless_its_files_are_merged_or_others_are_chosen(
     assert loaded.warnings == ()
 
 
+@pytest.mark.parametrize("undecided", ["compose.override.yaml", ""])
+def test_file_list_does_not_ask_again_about_the_override_file(undecided):
+    files = {".env": "COMPOSE_FILE=compose.yaml:compose.override.yaml"}
+    loaded = load(app("user: me"), files, undecided_override=undecided)
+    assert [hazard.subject for hazard in loaded.hazards] == [undecided] * bool(undecided)
+
+
 @pytest.mark.parametrize(
     ("restart", "policy", "condition", "attempts"),
     [
