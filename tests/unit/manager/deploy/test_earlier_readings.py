@@ -10,6 +10,7 @@ from stackd.base.errors import StackdError
 from stackd.manager.views.stacks.ignored_keys import ignored_key_warnings
 from tests.support.builders.live_manager import play
 from tests.support.builders.planned_source import PlannedSource
+from tests.support.builders.variables import encrypted
 
 FILE_LIST = {"shop/.env": "COMPOSE_FILE=compose.yaml:data.yaml"}
 
@@ -43,6 +44,24 @@ def test_file_list_stops_a_stack_only_if_it_is_known_to_be_new(was_checked):
             await source.push(FILE_LIST | shop(image="web:2"))
             await source.push(shop(image="web:3"))
         assert ("web:3" in repr(source.images())) != was_checked
+
+    play(story)
+
+
+@pytest.mark.parametrize("was_encrypted", [False, True])
+def test_new_content_of_an_encrypted_config_stops_a_stack_only_if_the_deployed_one_is_plain(was_encrypted):
+    stack = "services: {web: {image: 'web:1', configs: [app]}}\nconfigs: {app: {file: app.env}}"
+
+    async def story(manager):
+        source = await PlannedSource(manager).add()
+        with patch("stackd.spec.resolve.stack.encrypted_config_hazards", return_value=()):
+            await source.push(
+                {"shop/compose.yaml": stack, "shop/app.env": encrypted("A=1").decode() if was_encrypted else "A=1"}
+            )
+        before = manager.view.configs["shop_app"].digest
+        with nullcontext() if was_encrypted else pytest.raises(StackdError, match="would get the ciphertext"):
+            await source.push({"shop/app.env": encrypted("A=2").decode()})
+        assert (manager.view.configs["shop_app"].digest != before) == was_encrypted
 
     play(story)
 
