@@ -24,7 +24,7 @@ _MAX_VALUE_CHARACTERS = 200
 _LIKENESS = 0.85
 """Two swapped letters are more alike than this, and `x-slack` is less."""
 
-_WORDS = frozenset({"x-stack", "x-stacks", "x-stacked"})
+_WORDS = re.compile(r"x-stack(?:s|ed|[_-].+)?")
 """Names that are near misses only if they have stackd's keys."""
 
 _KNOWN = keys.STACK_EXTENSION.known | keys.SERVICE_EXTENSION.known
@@ -69,7 +69,7 @@ def _correction(name: str, value: Node) -> str:
         return f"write `{EXTENSION}: {text}`"
     if value.is_anchored or not isinstance(value, Mapping):
         return ""
-    if name in _WORDS and _KNOWN.isdisjoint(value.entries):
+    if _WORDS.fullmatch(name) and _KNOWN.isdisjoint(value.entries):
         return ""
     is_near = difflib.SequenceMatcher(None, name[:80].lower(), EXTENSION).ratio() >= _LIKENESS
     return f"rename it to `{EXTENSION}`" if is_near else ""

@@ -41,6 +41,7 @@ def test_near_miss_is_a_hazard_on_a_service_and_at_the_top(name):
     [
         "x-stack: {owner: ann}",
         "x-stack: &base {fence: true}",
+        "x-stack-db: {image: postgres}",
         "x-stackd-defaults: {fence: true}",
         "x-stackd-backup: &nightly {schedule: '@daily'}",
         "x-slack: {channel: ops}",
