@@ -12,16 +12,11 @@ from stackd.cli.stack_selection import StackSelection
 from stackd.gitops.layout.discovery import is_conventional, is_override
 from stackd.gitops.layout.not_stacks import declared_name
 
-_INCOMPLETE = frozenset(
-    {
-        "spec.image.missing",
-        "spec.reference.undefined",
-        "spec.dependency.undefined",
-        "spec.services.missing",
-        "spec.yaml.no_stack",
-    }
-)
+_INCOMPLETE = frozenset({"spec.image.missing", "spec.services.missing", "spec.yaml.no_stack"})
 """The problems of a file that lacks what an earlier file may supply. Any other says nothing about its purpose."""
+
+_UNDEFINED = frozenset({"spec.reference.undefined", "spec.dependency.undefined"})
+"""The problems of a layer, but also of a stack that forgot a declaration. Merged, its `web` would replace the first file's."""
 
 
 def are_layers(selection: StackSelection, environment: Mapping[str, str]) -> bool:
@@ -37,15 +32,18 @@ def are_layers(selection: StackSelection, environment: Mapping[str, str]) -> boo
     for candidate in later:
         if is_conventional(candidate.file) or _written_name(candidate) not in ("", name):
             return False
-        if _is_incomplete(candidate, load_candidate(candidate, selection, environment)[1]):
+        if _is_incomplete(candidate, first, load_candidate(candidate, selection, environment)[1]):
             needs_base = True
         elif candidate.name != first.name:
             return False
     return needs_base
 
 
-def _is_incomplete(candidate: Candidate, problems: Sequence[Problem]) -> bool:
-    return is_override(candidate.display_path, problems) or any(problem.code in _INCOMPLETE for problem in problems)
+def _is_incomplete(candidate: Candidate, first: Candidate, problems: Sequence[Problem]) -> bool:
+    codes = {problem.code for problem in problems}
+    if codes & _INCOMPLETE or is_override(candidate.display_path, problems):
+        return True
+    return bool(codes & _UNDEFINED) and (is_conventional(first.file) or candidate.name == first.name)
 
 
 def _written_name(candidate: Candidate) -> str:

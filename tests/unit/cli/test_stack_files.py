@@ -236,6 +236,14 @@ def test_another_stack_with_a_mistake_is_not_merged(stackd, files, name, head):
     assert "spec.image.missing" in stackd("validate", "-f", "shop.yaml", "-f", name).out
 
 
+@pytest.mark.parametrize(("first", "is_merged"), [("shop.yaml", False), ("compose.yaml", True)])
+def test_undeclared_network_makes_a_layer_only_of_a_file_with_a_standard_name(stackd, files, first, is_merged):
+    base = "services: {web: {image: shop, networks: [front]}}\nnetworks: {front: {}}"
+    write(files, {first: base, "blog.yaml": "services: {web: {image: blog, networks: [front]}}"})
+    ended = stackd("validate", "-f", first, "-f", "blog.yaml")
+    assert (ended.code == 0, "spec.reference.undefined" not in ended.out) == (is_merged, is_merged)
+
+
 @pytest.mark.parametrize("name", [".stackd", ".stackd-cluster"])
 @pytest.mark.parametrize("command", [("validate", "-f", "."), ("apply", "--detach", "-f", "shop/stack.yaml")])
 def test_settings_with_the_short_ending_are_refused(stackd, files, name, command):
