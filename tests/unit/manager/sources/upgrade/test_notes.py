@@ -6,7 +6,8 @@ import asyncio
 
 import pytest
 
-from stackd.api.control.service import UPDATE, UpdateRequest
+from stackd.api.control.releases import ROLLBACK_STACK, RollbackStackRequest
+from stackd.api.control.service import ROLLBACK, UPDATE, NameRequest, UpdateRequest
 from stackd.base.levels import FEATURE_LEVEL, OLDEST_LEVEL, without_notes
 from stackd.engine.admit.inputs import RaiseLevel
 from stackd.engine.state.releases.definitions import has_drifted
@@ -70,6 +71,28 @@ def test_apply_is_accepted_beside_older_managers_and_later_stores_only_the_notes
         await manager.apply(without_notes(stack))  # as the previous release's command line does
         await asyncio.sleep(60)
         assert work(manager) == before
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("method", "rollback"), [(ROLLBACK_STACK, RollbackStackRequest(stack="shop")), (ROLLBACK, NameRequest(name="shop_web"))]
+)
+def test_rollback_undoes_the_last_change_although_an_apply_has_stored_the_notes_since(method, rollback):
+    async def story(manager):
+        text = "name: shop\nservices: {web: {image: 'web:%s', restart: always}}"
+        await UpgradedSource(manager).add(level=OLDEST_LEVEL)
+        for version in 1, 2:
+            await manager.apply(load(text % version, files={}).spec)
+            await asyncio.sleep(60)
+        await manager.submit(RaiseLevel(level=FEATURE_LEVEL))
+        await manager.apply(load(text % 2, files={}).spec)
+        await asyncio.sleep(60)
+        assert has_notes(manager, "shop_web")
+
+        await manager.calls.call(method, rollback, ANN)
+        spec = manager.view.specs.get(manager.service("shop_web").spec).spec
+        assert spec.container.image == "web:1"
 
     play(story)
 
