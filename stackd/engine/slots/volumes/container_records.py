@@ -6,6 +6,7 @@
 | a task takes one over | the record names that task |
 | another task of the replica is ready | the container becomes an earlier one, or goes if both have the same definition |
 | the service returns to its definition | it is current again |
+| its definition is deployed again after a rollback | it is current again, if it has data |
 | its slot is scaled away | the record goes; `reaper` deletes those of a removed service |
 """
 
@@ -26,10 +27,12 @@ from stackd.engine.state.model import Service, Task
 from stackd.engine.state.model.containers import ReplicaContainer, ReplicaContainers, replica_key
 from stackd.engine.state.nodes.features import SPEC_FEATURES
 from stackd.engine.state.rollbacks import is_restored
+from stackd.engine.state.status import Rollout
 from stackd.engine.state.task_state import TaskState, is_terminal
+from stackd.engine.state.values import ROLLBACK_STATES
 from stackd.engine.state.view import View
 from stackd.engine.state.volumes.layers import layer_owner
-from stackd.engine.state.volumes.outside_data import container_of, containers_of, follows_swarm, is_same_container
+from stackd.engine.state.volumes.outside_data import container_of, containers_of, data_in, follows_swarm, is_same_container
 from stackd.engine.state.volumes.replica_containers import has_definition, keeps_container, network_owner
 
 CONTAINERS_KEPT = 4
@@ -156,11 +159,17 @@ class _Replicas:
                 continue
             elif not has_definition(view, container, self._spec):
                 found.append(replace(container, is_earlier=container.is_earlier or bool(ready)))
-            elif self._has_returned and container.node_id in view.nodes:
+            elif self._is_taken_back(container):
                 found.append(replace(container, is_earlier=False))
             else:
                 found.append(container)
         return found
+
+    def _is_taken_back(self, container: ReplicaContainer) -> bool:
+        """Return True if this step makes a container of the service's definition current again."""
+        if container.node_id not in self._draft.nodes:
+            return False
+        return self._has_returned or (self._has_ended_rollback and bool(data_in(container, self._service)))
 
     def _is_wanted(self, key: SlotKey, tasks: Sequence[Task], containers: Sequence[ReplicaContainer]) -> bool:
         """Return True if a replica exists, or may come back, as after a stop. A scale to zero is a stop for data."""
@@ -203,6 +212,19 @@ class _Replicas:
         if previous is None or previous.spec == former.spec:
             return False
         return is_same_container(spec_of(draft, previous.spec), self._spec)
+
+    @cached_property
+    def _has_ended_rollback(self) -> bool:
+        """Return True if this step has replaced a version that a rollback or a revert had given to the service."""
+        draft, service = self._draft, self._service
+        former = draft.former(Service, service.id)
+        if former is None or former.spec == service.spec:
+            return False
+        rollout = draft.former(Rollout, service.id)
+        if rollout is not None and rollout.state in ROLLBACK_STATES and rollout.spec_version == former.spec_version:
+            return True
+        # A deployment has added its own release by now, and a command adds none.
+        return any(release.restores for release in draft.stored_releases(service.stack)[-2:])
 
 
 def _is_history(view: View, task: Task, tasks: Sequence[Task], containers: Sequence[ReplicaContainer]) -> bool:

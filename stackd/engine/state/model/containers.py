@@ -16,7 +16,7 @@ class ReplicaContainer(Record):
     - `task_id`, `task_version`, `spec`: those of the last task that has had it.
     - `created_at`: that of its first task.
     - `was_ready`: some task has been ready in it.
-    - `is_earlier`: the replica has gone on without it, so only a revert or a rollback takes it back.
+    - `is_earlier`: the replica has gone on without it, so only a revert or a rollback takes it back, or the end of one.
     """
 
     task_id: TaskId

@@ -211,6 +211,18 @@ def test_rollback_takes_the_old_container_back_and_keeps_the_other(go_back, upda
     assert left.id in cluster.held()
 
 
+@pytest.mark.parametrize("go_back", [roll_back_service, roll_back_stack, revert])
+@pytest.mark.parametrize(("folders", "is_back"), [((DATABASE,), True), ((), False)], ids=["data", "other-files"])
+def test_release_that_is_deployed_again_gets_the_data_that_its_rollback_has_left(go_back, folders, is_back):
+    cluster = ContainerCluster(RESTARTING)
+    cluster.release(a_spec("v2"))
+    cluster.write("order", *folders)
+    go_back(cluster)
+    assert cluster.read() == []
+    cluster.release(a_spec("v2"))
+    assert cluster.read() == ["order"] * is_back
+
+
 @pytest.mark.parametrize(("image", "is_back"), [("v2", False), (NEVER_READY, True)])
 def test_old_file_gets_its_container_only_if_the_release_never_got_ready(image, is_back):
     cluster = with_orders()
