@@ -50,6 +50,11 @@ def commands_to_keep(service: Service, folder: DataFolder, *, is_from_source: bo
     return f"{keep}, and stackd copies it into the volume", f"if it may be lost, first run `{update} {options}`"
 
 
+def way_to_make_movable(folder: DataFolder) -> str:
+    """Return the answer for a drain. A volume over the program's own folder would hide its later releases."""
+    return f"to be able to move it, mount a named volume at {_volume_target(folder)}{_program_change(folder)}"
+
+
 def ways_to_name_database(folder: DataFolder, added: Iterable[Mount], *, in_file: bool) -> Iterator[str]:
     """Yield an answer for each volume that the change adds, in case the program has moved its database there."""
     if not _is_beside_code(folder) or not is_database_file(folder.database):

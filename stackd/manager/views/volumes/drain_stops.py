@@ -27,6 +27,7 @@ from stackd.engine.state.volumes.copies import copy_on, node_argument
 from stackd.engine.state.volumes.outside_data import containers_with_data
 from stackd.engine.state.volumes.service_data import ServiceData
 from stackd.engine.state.volumes.task_data import DataKind, holder_of, is_pinned, kind_of, pinning_data
+from stackd.manager.views.hazards.data_choices import way_to_make_movable
 from stackd.manager.views.mirrors.losses import can_switch_over
 from stackd.spec.stack import TaskSpec, WhenLost
 
@@ -98,7 +99,7 @@ def _stops_of(view: View, service: Service, task: Task) -> Iterator[DrainStopVie
         yield DrainStopView(task=name, data=f"the anonymous volume at {copy.target}", choices=choices, volume=copy.name)
     for container in containers:
         for folder in container.folders:
-            choices = (f"to be able to move it, mount a named volume for {folder.path}", _MAY_START_EMPTY)
+            choices = (way_to_make_movable(folder), _MAY_START_EMPTY)
             yield DrainStopView(task=name, data=_describe_folder(folder), choices=choices)
 
 

@@ -11,8 +11,10 @@ from stackd.engine.admit.inputs import ForceUpdate, ReleaseVolume, ScaleService,
 from stackd.engine.state.model import Task
 from stackd.engine.state.task_state import TaskState
 from stackd.engine.state.values import Availability
+from stackd.engine.state.values.layers import DataFolder
 from stackd.manager.deploy.plan_failures import node_loss
 from stackd.manager.views.services.placement import verdicts_on
+from stackd.manager.views.volumes.drain_stops import drain_stops
 from stackd.manager.volumes.moves import check_move
 from stackd.spec.stack import Dependency, WhenLost
 from tests.support.builders.engine import TEST_USER, a_spec, on
@@ -110,6 +112,23 @@ def test_drain_stops_the_task_until_its_node_returns(is_reported):
     cluster.drain(home, Availability.ACTIVE)
     cluster.wait()
     assert cluster.read() == ["order"]
+
+
+@pytest.mark.parametrize(
+    ("folder", "advice"),
+    [
+        (DATABASE, "at /data"),
+        (
+            DataFolder(path="/app", has_program=True, has_database=True, database="/app/shop.db"),
+            "at /srv/data, make the program open /srv/data/shop.db",
+        ),
+    ],
+)
+def test_drain_proposes_no_volume_that_would_hide_the_program(folder, advice):
+    cluster = ContainerCluster()
+    cluster.write("order", folder)
+    (stop,) = drain_stops(cluster.view, cluster.task.node_id)
+    assert stop.choices[0].endswith(advice)
 
 
 def test_drain_gives_up_a_move_whose_old_task_gets_data():
