@@ -142,6 +142,7 @@ _CHECKS = {
     "postgres": _postgres,
     "postgres-next": _postgres_next,
     "stores": lambda: _program("mariadb-install-db") or _program("rabbitmq-server") or _program("sqlite3"),
+    "sqlite3": partial(_program, "sqlite3"),
     "patroni": lambda: _program("patroni") or _program("etcd") or _program("etcdctl"),
     "applications": _applications,
     "apparmor": partial(_program, "apparmor_parser"),

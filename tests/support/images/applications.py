@@ -275,7 +275,7 @@ def rabbitmq_image(name: str = "rabbitmq:3") -> bytes:
 
 
 def sqlite_image(name: str = "sqlite:3", *extra: bytes) -> bytes:
-    """Return the `sqlite3` shell, an empty /app/data, and a web server on port 8000. It needs `stores`."""
+    """Return the `sqlite3` shell, an empty /app/data, and a web server on port 8000. It needs `sqlite3`."""
     files = _layer(_programs("/usr/bin/sqlite3"), {"/app/main.py": "pass"}, {"/app/data": "root"})
     return _image(name, (files, *extra), Cmd=["sh", "-c", "trap 'exit 0' TERM; httpd -f -p 8000 -h /app & wait"])
 
