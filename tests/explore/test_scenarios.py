@@ -21,6 +21,7 @@ SCENARIOS = {
     "pipeline wrong service-rollback": "a reverted release is no target for a rollback",
     "start-first new-port +rollback": "each task gets requests on the port of its own version",
     "start-first kill-task +unpullable": "a replica that was restarting doesn't stay on a failed release",
+    "docker outage +late-crash": "a version that has only crashed keeps no replica from the next release",
     "usual.volume.docker kill-task +unplaceable": "a restart goes on although the release has no node",
     "usual.volume wrong-port stop": "a service whose change waits for a port starts again, on the port that worked",
     "stop-first sick +kill-task": "a crash during a bad release costs no second replica",

@@ -1,6 +1,7 @@
 """Guarantee 2: failed releases cost at most `parallelism` serving replicas in all, and none with start-first or a canary."""
 
 import math
+from collections import Counter
 
 from tests.explore.checks.check import Check
 from tests.explore.journal import RECOVERED, SETTLED
@@ -9,6 +10,9 @@ from tests.explore.world import CRASHED, KILLED, REPORT_SECONDS, STOPPED
 
 STOP_SECONDS = 2
 """Enough for a stop that has been decided: the drain time, and the exit."""
+
+SHORT_RUN_SECONDS = 60
+"""A build hasn't worked if each of its replicas has crashed twice, and none has ever run for this long."""
 
 
 class Availability(Check):
@@ -24,15 +28,20 @@ class Availability(Check):
         self._has_started_bad_build = False
         """Whether `stackd start` has started a bad build that a good one has yet to replace."""
         self._has_bad_release = False
+        self._has_replaced_crash_loop = False
+        """Whether a release has followed a good build that an outage had kept from ever working."""
 
     def recovered(self):
         self._replicas = self.run.release.replicas
         self._evicted.clear()
         self._has_bad_release = False
+        self._has_replaced_crash_loop = False
 
     def redefined(self, service, before, after):
         if service == WEB and before and after:
             self._has_bad_release |= not after.build.is_good
+            if before.build.is_good and not after.build.is_good:
+                self._has_replaced_crash_loop |= self._has_only_crashed(before.build)
             if after.replicas < before.replicas and after.replicas in (past.replicas for past in self.run.commits.values()):
                 self._replicas = min(self._replicas, after.replicas)  # a rollback has undone a scale-up
 
@@ -55,6 +64,13 @@ class Availability(Check):
         shape = self.shape
         return shape.order == "stop-first" or self.exempt(shape.fills_node or shape.has_data, "only if the nodes have capacity")
 
+    def _has_only_crashed(self, build):
+        processes = [one for one in self.world.processes() if (one.stack, one.role, one.build) == (STACK, "web", build)]
+        if any(min(one.ended_at, self.world.now()) - one.started_at >= SHORT_RUN_SECONDS for one in processes):
+            return False
+        crashes = Counter(one.slot for one in processes if one.exit_code not in (None, STOPPED))
+        return bool(processes) and all(crashes[one.slot] >= 2 for one in processes)
+
     def _has_failed(self):
         if self.exempt(self.run.has_done("unlucky", until=RECOVERED), "one of its new tasks is killed"):
             return True
@@ -65,6 +81,8 @@ class Availability(Check):
         shape, batch = self.shape, self.shape.parallelism or math.inf
         if self.exempt(shape.failure_action == "continue" and self._has_failed(), "`failure_action: continue`"):
             return math.inf
+        if self.exempt(self._has_replaced_crash_loop, "The old version has never", "specification/semantics.md"):
+            return math.inf  # no replica served, and each gets the newest version when it crashes again
         lost = self.exempt(self._lost_to_late_crashes(), "every replica that it reaches is lost")
         if is_chosen:
             decided_at = self.world.now() - STOP_SECONDS
