@@ -140,6 +140,9 @@ class RealWorld:
             one.result == "rolling" for one in self._call(HISTORY, HistoryRequest()).items
         )
 
+    def replicas_of(self, service):
+        return next(one.replicas for one in self._call(SERVICES, ListRequest()).items if one.name == service)
+
     def processes(self):
         self._pids, marker = {}, f"EXPLORED={self.repository} ".encode()
         for pid in filter(str.isdigit, os.listdir("/proc")):

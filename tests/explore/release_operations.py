@@ -137,7 +137,7 @@ async def undo_drift(run):
 async def scale_by_hand(run):
     run.notify("scaling")
     run.has_drift = True
-    await accepted(run, "service", "scale", f"{WEB}={run.world.definitions[WEB].replicas + 1}", "--override", *NO_TIMEOUT)
+    await accepted(run, "service", "scale", f"{WEB}={run.world.replicas_of(WEB) + 1}", "--override", *NO_TIMEOUT)
 
 
 @listed_operation("stop-worker", lambda run: run.running("worker") and not run.is_worker_stopped)

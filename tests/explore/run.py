@@ -133,7 +133,7 @@ class Run:
 
     @property
     def is_scaled_by_hand(self):
-        return self.has_drift and self.world.definitions[WEB].replicas != self.release.replicas
+        return self.has_drift and self.world.replicas_of(WEB) != self.release.replicas
 
     def _is_reverted(self, stack):
         """Return True if a stack's newest build has failed, and a working one has replaced it without a person's rollback."""

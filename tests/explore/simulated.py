@@ -327,6 +327,9 @@ class SimulatedWorld:
         view = self.cluster.view
         return any(view.revisions_in(RevisionState.ROLLING)) or any(one.state in ACTIVE for one in view.rollouts.values())
 
+    def replicas_of(self, service):
+        return self.definitions[service].replicas
+
     async def change_leader(self):
         killed = self._killed
         await self.cluster.kill_manager()

@@ -103,6 +103,9 @@ class World(Protocol):
     def is_deploying(self) -> bool:
         """Return True while the manager says that a deployment or an update is in progress."""
 
+    def replicas_of(self, service: str) -> int:
+        """Return the number of replicas that a service is meant to have."""
+
     def kill(self, process: Process) -> None: ...
 
     async def set_drained(self, node: int, is_drained: bool) -> None: ...
