@@ -123,7 +123,7 @@ def test_package_installs_beside_docker_ce_and_deploys_and_a_purge_leaves_only_t
     debian.run(f"test ! -e /usr/bin/python3; /usr/lib/stackd/bin/python3 -I -c '{SYSTEM_DATA}'")
     debian.run(f"/usr/lib/stackd/bin/python3 -I -c 'import {LIBRARIES}'")
     with route53() as server:
-        request = json.dumps(["route53", OPTIONS, ["present", "_acme-challenge.example.com", "proof"]])
+        request = json.dumps(["route53", OPTIONS, {"challenge": ["present", "_acme-challenge.example.com", "proof"]}])
         debian.run(f"/usr/lib/stackd/bin/python3 -I -m stackd.ingress.lexicon_child <<<'{request}'", **server.environment)
         assert "proof" in server.record
     debian.run("cd /tmp; stackd new web; stackd validate -f web", PYTHONHOME="/nonexistent")
