@@ -6,6 +6,7 @@ from tests.explore.search import replay
 
 SCENARIOS = {
     "stop-first bad-service": "a new service that always crashes fails its deployment",
+    "one-per-node unpullable stop empty": "an empty commit doesn't turn the failed release of a stopped stack green",
     "stop-first sick sick": "a second bad release stops no second replica",
     "stop-first crash crash service-rollback": "a rollback skips the release that failed before",
     "start-first crash drain-each": "drains don't spread a paused release",

@@ -38,7 +38,7 @@ class Member(NamedTuple):
 class Scope(NamedTuple):
     """The definitions that are judged together: those of a whole revision, or of one stack's release.
 
-    `id` is the revision's. `changed` has the stacks that a commit changed, or is None if all count as changed.
+    `id` is the revision's.
     """
 
     id: RevisionId
@@ -47,7 +47,6 @@ class Scope(NamedTuple):
     manifests: tuple[ManifestDigest, ...]
     is_rollback: bool
     services: tuple[ServiceId, ...] = ()
-    changed: tuple[str, ...] | None = None
 
     @classmethod
     def of_revision(cls, revision: Revision) -> Scope:
@@ -58,7 +57,6 @@ class Scope(NamedTuple):
             manifests=revision.manifests,
             is_rollback=revision.kind.is_rollback,
             services=revision.services,
-            changed=revision.changed if revision.source else None,
         )
 
     @classmethod
