@@ -13,7 +13,8 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(600), pytest.mark.needs("roo
 
 
 def a_service(mount):
-    command = {"image": "any", "command": ["sleep", "9999"], "restart": "always", "stop_grace_period": "0s"}
+    writes = ["sh", "-c", "date >> /mnt/rows; exec sleep 9999"]  # an anonymous volume is kept only once it has a file
+    command = {"image": "any", "command": writes, "restart": "always", "stop_grace_period": "0s"}
     return command | {"volumes": [mount], "x-stackd": {"executor": "process"}}
 
 
