@@ -461,13 +461,15 @@ def _create_member(
         return ClusterMember(directory.disk, keys.log, directory.identity, initial=initial)
     if identity.joined_at:
         elsewhere = (*elsewhere, identity.joined_at)
+    check = PeerCheck(state.view, lambda: member.known_addresses, identity.cluster_id)
     peers = TlsPeers(
         Hello(node=identity.node_id, cluster=identity.cluster_id, feature_level=FEATURE_LEVEL),
         listen(network.listen.host, network.listen.port + 1),
-        _peer_credentials(network.credentials, PeerCheck(state.view, identity.cluster_id)),
+        _peer_credentials(network.credentials, check),
         fallback_addresses=[address.consensus for address in map(ManagerAddress.parse, elsewhere)],
     )
-    return ClusterMember(directory.disk, keys.log, directory.identity, peers=peers, initial=initial)
+    member: ClusterMember = ClusterMember(directory.disk, keys.log, directory.identity, peers=peers, initial=initial)
+    return member
 
 
 def _peer_credentials(credentials: Credentials, peers: PeerCheck) -> PeerCredentials:

@@ -86,7 +86,7 @@ class RaftPort:
 
     def __init__(self, host: Host, shown: TlsMaterial) -> None:
         contexts = {server: mutual_context(shown, server=server) for server in (False, True)}
-        peers = PeerCheck(lambda: host.manager.writer.view, CLUSTER)
+        peers = PeerCheck(lambda: host.manager.writer.view, lambda: (), CLUSTER)
         credentials = PeerCredentials(
             client_context=lambda: contexts[False], server_context=lambda: contexts[True], node_id_of=peers.name_of
         )

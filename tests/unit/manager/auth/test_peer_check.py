@@ -29,10 +29,10 @@ def certificate(name: str, unit: str = "stackd-manager", cluster: str = "c1", be
     return {"subject": subject, "serialNumber": "0A", "notBefore": begins, "notAfter": "Jan  1 00:00:00 1980 GMT"}
 
 
-def peers(*rows: Row) -> PeerCheck:
+def peers(*rows: Row, members: tuple[str, ...] = ()) -> PeerCheck:
     store = Store()
     store.apply(1, encode(Transaction(now=NOW, puts=rows, deletes=())))
-    return PeerCheck(lambda: store.view, "c1")
+    return PeerCheck(lambda: store.view, lambda: members, "c1")
 
 
 def a_node(name: str, role: Role) -> Node:
@@ -57,9 +57,16 @@ def test_raft_accepts_a_newly_added_manager_as_a_peer_but_not_a_removed_one() ->
         peers().name_of(certificate("m2"))
 
 
+@pytest.mark.parametrize("rows", [(), (a_node("m1", Role.WORKER),)], ids=["joined", "promoted again"])
+def test_restarted_manager_accepts_a_member_of_its_log_that_its_state_does_not_have_yet(rows) -> None:
+    assert peers(*rows, members=("m1",)).name_of(certificate("m1")) == "m1"
+    with pytest.raises(ValueError, match="no longer a manager"):
+        peers(*rows, members=("m2",)).name_of(certificate("m1"))
+
+
 def test_manager_without_state_accepts_any_manager_of_its_cluster_as_a_raft_peer() -> None:
     store = Store()
-    assert PeerCheck(lambda: store.view, "c1").name_of(certificate("m2")) == "m2"
+    assert PeerCheck(lambda: store.view, lambda: (), "c1").name_of(certificate("m2")) == "m2"
 
 
 @pytest.mark.parametrize(
