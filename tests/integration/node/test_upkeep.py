@@ -62,15 +62,22 @@ def test_ended_task_loses_its_layer_but_keeps_its_log_and_its_anonymous_volume(n
 
 
 def test_status_names_the_service_that_has_filled_the_disk_and_its_hint_frees_the_space(node, disk):
-    deploy(node, "sleep 8; mkdir /uploads; cat /dev/zero >/uploads/big; exec sleep 999")
+    script = "sleep 8; mkdir /uploads; cat /dev/zero >/uploads/big; exec sleep 999"
+    room_for_edit = disk / "room"  # a user's files are on another disk
+    room_for_edit.write_bytes(bytes(64 << 10))
+    deploy(node, script)
     (problem,) = node.eventually(
         lambda: [one for one in node.status().problems if one.kind == "disk" and "shop_app" in one.why], "the service is named"
     )
     assert "may be the only copy" in problem.next
-    *_, stop, start = (command.split()[1:] for command in problem.other_steps[-1].split("`")[1::2])
-    assert node.cli(*stop).code == 0
+    key, stop, start = problem.other_steps[-1].split("`")[1::2]
+    assert key == "x-stackd.volumes.disposable"
+    room_for_edit.unlink()
+    deploy(node, script, **{"x-stackd": {"volumes": {"disposable": ["/uploads"]}}})
+    assert node.cli("sync").code == 0
+    assert node.cli(*stop.split()[1:]).code == 0
     wait_for_space(node, disk)
-    assert node.cli(*start, "--detach").code == 0
+    assert node.cli(*start.split()[1:], "--detach").code == 0
 
 
 def test_denied_pull_after_a_failed_credential_helper_advises_its_repair(node, disk):
