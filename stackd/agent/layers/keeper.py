@@ -227,8 +227,9 @@ class LayerKeeper:
                 await self.release([name])
 
     async def release_all(self) -> None:
+        """Delete every container without a task, even one whose last look is still to come."""
         self.hold(())
-        await self.release(record.report.name for record in self.kept())
+        await self.release(record.report.name for record in self.records.all())
 
     async def release_users_of(self, volumes: Collection[str]) -> None:
         """Release the containers that would keep Docker from deleting these volumes."""

@@ -168,6 +168,22 @@ def test_hanging_look_holds_a_stop_only_briefly(tmp_path: Path, monkeypatch: pyt
     run(scenario())
 
 
+def test_down_removes_a_held_container_whose_last_look_is_still_to_come(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with a_node(tmp_path) as node:
+            await node.assign("t1")
+            node.write("t1", "shop.db")
+            node.tasks.apply(Assignments(sequence=2, complete=True, held_containers=("t1",)))
+            await node.tasks.wait_idle()
+            assert node.storage.files() == {"shop.db"}
+            await node.tasks.layers.keeper.release_all()
+            assert node.storage.files() == set()
+            await asyncio.sleep(watcher.RESTART_SECONDS + 1)
+            assert node.tasks.layers.keeper.records.all() == []
+
+    run(scenario())
+
+
 def test_container_outlasts_a_crash_loop_but_not_a_week(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with a_node(tmp_path) as node:
