@@ -22,7 +22,7 @@ STUCK = "no whole mirror that takes writes"
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("seeds", [range(1, 9), pytest.param(range(9, 200), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [(*range(1, 9), 68), pytest.param(range(9, 200), marks=pytest.mark.long)])
 def test_no_confirmed_write_is_lost_and_the_mirror_becomes_whole_again(seeds):
     events = Counter()
     for seed in seeds:

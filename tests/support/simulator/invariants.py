@@ -173,11 +173,21 @@ def _predecessor_may_run(view: View, task: Task) -> bool:
     """Return True if the earlier task that must stop before this task starts may still be running."""
     gate = task.gate
     predecessor = view.tasks.get(gate.after) if gate is not None and gate.after else None
-    if gate is None or predecessor is None:
+    if gate is None or predecessor is None or _has_lost_its_mirror(view, predecessor):
         return False
     status = view.node_statuses.get(predecessor.node_id)
     is_there = status is not None and status.state is not NodeState.DOWN
     return is_there and TaskState.STARTING <= view.status_of(predecessor.id).state <= TaskState.RUNNING
+
+
+def _has_lost_its_mirror(view: View, task: Task) -> bool:
+    """Return True if a task without `fence` isn't awaited, because another node serves its mirror (semantics, `stop-first`).
+
+    `mirror_hosts` checks that it confirms no further write.
+    """
+    spec = view.specs[task.spec].spec
+    mirrors = filter(None, (view.mirror_of(mount.source) for mount in spec.container.mounts))
+    return not spec.fence and any(not mirror.is_disputed and mirror.order.primary != task.node_id for mirror in mirrors)
 
 
 def _rollout_violations(before: Rollout | None, after: Rollout) -> Iterator[str]:
