@@ -82,6 +82,19 @@ def test_a_commit_that_changes_no_stack_is_not_judged_by_an_independent_one(tell
     tell(story, key)
 
 
+@pytest.mark.parametrize(("group", "code"), [("alone", 0), ("all", 5)])
+def test_stopped_stack_fails_the_wait_for_a_commit_without_changes_only_if_it_decides_it(tell, group, code):
+    async def story(team):
+        await team.run("stop shop", 0)
+        await team.push(shop=app("app:2"))
+        await team.commit(blog=app("app:2", "deploy: {update_config: {monitor: 2m}}"))
+        await team.run("sync main", 0)
+        await team.commit()
+        await team.run("sync main --wait", code)
+
+    tell(story, TOGETHER + f"stacks: {{shop: {{revert_group: {group}}}}}")
+
+
 @pytest.mark.parametrize(
     ("settings", "blog", "wiki"),
     [
