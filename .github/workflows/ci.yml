@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [test, unit, simulation, integration, chaos]
+        stage: [test, unit, simulation, integration, chaos, sample]
     uses: ./.github/workflows/stage.yml
     with:
       stage: ${{ matrix.stage }}

@@ -10,10 +10,11 @@ ROOT = Path(__file__).parents[3]
 STAGES = """
 SEARCHES=(explore)
 RELEASE=(test)
-DEFAULT=(test)
+DEFAULT=(${DEFAULT_STAGES:-test})
 SCHEDULED=(seeds)
 BY_TEST=(test)
 SAMPLE_SECONDS=${SAMPLE_FOR:-$SAMPLE_SECONDS}
+RUN_SECONDS=${RUN_FOR:-$RUN_SECONDS}
 stage_seeds() { echo ran seeds; }
 install_base() { :; }
 install_test_programs() { echo installed test programs; }

@@ -40,11 +40,11 @@ def sample(tmp_path):
     (tmp_path / ".venv").symlink_to(sys.prefix)
     (tmp_path / "pytest.ini").write_text(f"[pytest]\npythonpath = {ROOT}\naddopts = -p tests.conftest\n")
 
-    def sample(*tests, seconds=480):
+    def sample(*tests, seconds=480, arguments="sample", **variables):
         files = choose([f"test_{number}.py" for number in range(len(tests))], "abc")
         for file, test in zip(files, tests, strict=True):
             (tmp_path / file).write_text(HEADER + test)
-        return run("sample", SEED="abc", SAMPLE_FOR=str(seconds))
+        return run(arguments, SEED="abc", SAMPLE_FOR=str(seconds), **variables)
 
     return sample
 
@@ -63,6 +63,19 @@ def test_end_of_the_time_fails_nothing_and_later_files_install_nothing(sample):
     assert done.returncode == 0, done.stdout
     assert "The sample's time has ended in test_" in done.stdout
     assert "installed" not in done.stdout
+
+
+@pytest.mark.parametrize(("arguments", "code"), [("", 0), ("sample", 1)], ids=["default run", "named"])
+def test_only_a_default_run_that_has_used_its_time_leaves_out_the_sample(sample, arguments, code):
+    done = sample("def test_bad(): assert False", arguments=arguments, DEFAULT_STAGES="sample", RUN_FOR="0")
+    assert done.returncode == code
+    assert ("left no time for the sample" in done.stdout) == (code == 0)
+
+
+def test_default_run_ends_the_sample_at_its_deadline(sample):
+    done = sample("def test_slow(): time.sleep(200)", arguments="", DEFAULT_STAGES="sample", RUN_FOR="8")
+    assert done.returncode == 0, done.stdout
+    assert "stage sample: exit code 0 after 0 min" in done.stdout
 
 
 @pytest.mark.parametrize("text", ["", "import missing"], ids=["no long test", "an error in a file"])
