@@ -19,7 +19,7 @@ stage_seeds() { echo ran seeds; }
 install_base() { :; }
 install_test_programs() { echo installed test programs; }
 install_debian() { echo installed "$@"; }
-make() { :; }
+make_env() { :; }
 stage_explore() { echo ran explore; eval "$DURING_SEARCH"; }
 stage_test() { echo ran test; eval "$DURING_TEST"; }
 stages=()
