@@ -186,11 +186,14 @@ def _join(values, separator=" "):
     return separator.join(map(str, sorted(values)))
 
 
-def find_obstacle(old, new, *, must_fail=False, is_last=False):
-    """Return why the two experiences of a step can't show that the new version is no worse, or None if they can."""
+def find_obstacle(old, new, *, must_fail=False, drops_files=False, is_last=False):
+    """Return why the two experiences of a step can't show that the new version is no worse, or None if they can.
+
+    Holding a commit that `drops_files` is a result, which `find_harm` judges.
+    """
     if TIMEOUT_EXIT_CODE in (old.exit_code, new.exit_code):
         return "a release didn't end in time"
-    if old.is_stuck and new.is_stuck:
+    if old.is_stuck and new.is_stuck and not drops_files:
         return "neither version deploys the commit"
     if must_fail and old.exit_code == new.exit_code == 0:
         return "neither version notices that the commit is broken"

@@ -60,7 +60,10 @@ def replay_all(names, commits, programs, report):
                     replay.new[name, step.name] = new
                     for harm, details in find_harm(step, new).items():
                         replay.errors.append(f"{name}, {step.name}: {harm}: {details}")
-                    if obstacle := find_obstacle(old, new, must_fail=step.kind == BROKEN, is_last=step is steps[-1]):
+                    obstacle = find_obstacle(
+                        old, new, must_fail=step.kind == BROKEN, drops_files=bool(step.drops), is_last=step is steps[-1]
+                    )
+                    if obstacle:
                         replay.errors.append(f"{name}, {step.name}: can't be judged: {obstacle}")
         except Exception as error:
             traceback.print_exc()

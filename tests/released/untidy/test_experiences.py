@@ -108,6 +108,11 @@ def test_other_steps_are_judged(old, new):
     assert find_obstacle(old, new) is None
 
 
+def test_both_versions_may_hold_only_a_commit_that_drops_files():
+    assert find_obstacle(STUCK, STUCK, drops_files=True) is None
+    assert find_obstacle(STUCK, STUCK)
+
+
 def test_a_broken_commit_must_fail_on_at_least_one_version():
     assert find_obstacle(GOOD, GOOD, must_fail=True)
     assert find_obstacle(GOOD._replace(exit_code=6), GOOD, must_fail=True) is None
