@@ -47,7 +47,9 @@ def validate_output(name: str, form: str) -> str:
     invocation = Invocation(now=lambda: Instant(0), environment={"HOME": "/home/ann"})
     with _inside(MISTAKES), contextlib.redirect_stdout(printed), contextlib.redirect_stderr(printed):
         run(["validate", *_files(name), "-o", form], invocation)
-    return printed.getvalue().replace(f'"{__version__}"', '"VERSION"')
+    # SARIF has a version too, which may be the same. It comes before the tool's.
+    before, key, tool = printed.getvalue().partition('"driver"')
+    return before + key + tool.replace(f'"{__version__}"', '"VERSION"')
 
 
 def _files(name: str) -> list[str]:
