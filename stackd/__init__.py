@@ -1,6 +1,6 @@
 """stackd makes a cluster of container hosts run exactly what a git repository says."""
 
-__version__ = "2.1.0.dev0"
+__version__ = "2.1.0"
 
 
 def __getattr__(name: str) -> object:
